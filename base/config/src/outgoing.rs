@@ -136,7 +136,8 @@ settings! {
             example("news.example.org");
         /// Maximum concurrent connections from this node to one provider.
         connections: Option<u64>, number(1, 100_000),
-            default_is("`outgoing.connections_per_destination` per domain"), example(5);
+            default_is("`outgoing.connections_per_destination` per domain or relay host"),
+            example(5);
         /// Maximum rate from the whole cluster to one provider: messages per period of 1s to 1d,
         /// evenly spaced.
         rate: Option<MessageRate>, parsed_string(MessageRate::parse), agree(Sending),

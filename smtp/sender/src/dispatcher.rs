@@ -278,7 +278,7 @@ impl DestinationConnection {
             }
             Err(unreachable) => {
                 if !self.absorb_failure_to_connect(&unreachable, began).await {
-                    self.defer_waiting(&shared, &unreachable).await;
+                    self.defer_waiting(&shared, &unreachable, self.is_relay_silent(began)).await;
                 }
             }
         }
@@ -368,7 +368,12 @@ impl DestinationConnection {
     }
 
     /// Defers the jobs that wait for the destination, unless it has another open connection.
-    async fn defer_waiting(&self, shared: &Arc<RunnerState>, unreachable: &UnreachableDestination) {
+    async fn defer_waiting(
+        &self,
+        shared: &Arc<RunnerState>,
+        unreachable: &UnreachableDestination,
+        is_relay_silent: bool,
+    ) {
         add(&shared.metrics.unreachable);
         let (outcome, rest) = match unreachable {
             UnreachableDestination::Temporary(status) => {
@@ -407,7 +412,7 @@ impl DestinationConnection {
                 }
                 return;
             }
-            if rest.is_none() {
+            if rest.is_none() || is_relay_silent {
                 lane.back_off(&self.next_hop, status).await;
             }
         }

@@ -141,7 +141,10 @@ impl DestinationConnection {
     }
 
     /// Removes the matching jobs from the destination's queue. Also returns true if others remain.
-    fn take_waiting(&self, matches: impl Fn(&ActiveJob) -> bool) -> (Vec<ActiveJob>, bool) {
+    pub(super) fn take_waiting(
+        &self,
+        matches: impl Fn(&ActiveJob) -> bool,
+    ) -> (Vec<ActiveJob>, bool) {
         let mut queues = self.dispatcher.queues.lock();
         let Some(queue) = queues.get_mut(&self.destination) else {
             return (Vec::new(), false);

@@ -3,7 +3,7 @@
 //! A refusal beside other connections lowers the node's limit, and costs no job an attempt. If the
 //! node has no other, the host's connections are probably taken by other nodes, which it asks for one.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
@@ -17,7 +17,7 @@ use crate::{
 /// see a request within a second.
 const REST: Duration = Duration::from_secs(3);
 
-/// Number of refusals of a node's only connection, or of one job, after which the host is paused.
+/// Number of refusals of a node's only connection, or of one job, after which jobs are deferred.
 const REFUSALS_MAX: u32 = 10;
 
 /// Time within which a failure without a reply counts as a refusal, unlike a timeout.
@@ -38,7 +38,7 @@ impl DestinationConnection {
         }
     }
 
-    /// True if the failure only lowers the connection limit, so that the jobs keep waiting.
+    /// True if the failure concerns only this node's number of connections, and has been dealt with.
     pub(super) async fn absorb_failure_to_connect(
         &mut self,
         failure: &UnreachableDestination,
@@ -50,7 +50,24 @@ impl DestinationConnection {
         // RFC 3463 §3.5: no answer from the host, or a bad connection.
         let is_dropped = matches!(status.status.as_str(), "4.4.1" | "4.4.2");
         let is_refusal = status.reply.is_some() || (is_dropped && began.elapsed() < REFUSED_WITHIN);
-        is_refusal && !refuses_login(status) && self.lower_relay_limit(status).await
+        if is_refusal && !refuses_login(status) && self.lower_relay_limit(status).await {
+            return true;
+        }
+        let is_crowded = self.relay_slot.is_some() && replies::is_connection_limit(status);
+        if is_crowded {
+            let shared = Arc::clone(&self.dispatcher.shared);
+            for job in self.take_waiting(|_| true).0 {
+                job.defer(&shared, status.clone()).await;
+            }
+        }
+        is_crowded
+    }
+
+    /// True if a connection has timed out while the relay host answered no other. Each domain would
+    /// then hold a slot for a timeout of its own.
+    pub(super) fn is_relay_silent(&self, began: Instant) -> bool {
+        let limit = self.lane.as_ref().and_then(|lane| lane.relay.as_ref());
+        began.elapsed() >= REFUSED_WITHIN && limit.is_some_and(|own| !own.has_accepted_since(began))
     }
 
     /// True if the host has refused the connection in reply to a job, which must then wait for
@@ -81,7 +98,7 @@ impl DestinationConnection {
     pub(super) fn yield_to_other_node(&mut self) -> bool {
         let is_requested = self.lane.as_ref().is_some_and(|lane| lane.is_connection_requested());
         if let Some(slot) = self.relay_slot.as_mut().filter(|_| is_requested) {
-            self.must_rest = !slot.give_up();
+            self.must_rest = !slot.give_up(true);
         }
         is_requested
     }
@@ -98,12 +115,16 @@ impl DestinationConnection {
         let (Some(slot), Some(lane)) = (&mut self.relay_slot, &self.lane) else {
             return false;
         };
-        if slot.give_up() {
+        let is_connection_limit = replies::is_connection_limit(status);
+        if slot.is_sole() && !is_connection_limit {
+            return false;
+        }
+        if slot.give_up(status.reply.is_some()) {
             let (host, reply) = (status.remote.as_deref(), status.reply.as_deref());
             tracing::info!(host, reply, "the relay host refused a connection: using fewer");
             return true;
         }
-        self.must_rest = replies::is_connection_limit(status)
+        self.must_rest = is_connection_limit
             && lane.relay.as_ref().is_some_and(|limit| limit.count_sole_refusal() <= REFUSALS_MAX);
         if self.must_rest {
             lane.request_connection().await;

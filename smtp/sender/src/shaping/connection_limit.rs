@@ -44,6 +44,8 @@ struct State {
     waiters: SenderQueue<Arc<Waiter>>,
     /// Number of times in a row that the only connection was refused.
     sole_refusals: u32,
+    /// Time at which the host last answered a transaction.
+    accepted_at: Option<Instant>,
     /// Latest request for a connection that this node has made or followed.
     last_request: Timestamp,
 }
@@ -70,6 +72,7 @@ impl ConnectionLimit {
             raise_at: Instant::now(),
             waiters: SenderQueue::default(),
             sole_refusals: 0,
+            accepted_at: None,
             last_request: Timestamp::default(),
         };
         ConnectionLimit { state: Mutex::new(state), waiting: watch::Sender::new(0) }
@@ -128,7 +131,11 @@ impl ConnectionLimit {
     }
 
     pub(crate) fn record_acceptance(&self) {
-        self.update(|state| state.sole_refusals = 0);
+        self.update(|state| (state.sole_refusals, state.accepted_at) = (0, Some(Instant::now())));
+    }
+
+    pub(crate) fn has_accepted_since(&self, time: Instant) -> bool {
+        self.state.lock().accepted_at >= Some(time)
     }
 
     /// Notes a node's request for a connection. Returns true if it is new.
@@ -164,15 +171,21 @@ impl State {
 
 impl Slot {
     /// Lowers the limit to the number of other connections, and returns true. If there are none, it
-    /// falls to one, and this slot stays held.
-    pub(crate) fn give_up(&mut self) -> bool {
+    /// falls to one, and this slot stays held. A dropped connection may be an accident, so it lowers
+    /// the limit only briefly unless it `is_deliberate`.
+    pub(crate) fn give_up(&mut self, is_deliberate: bool) -> bool {
+        let lowered_for = if is_deliberate { LOWERED_FOR } else { RAISE_INTERVAL };
         self.limit.update(|state| {
             self.is_held = state.held == 1;
             state.held -= usize::from(!self.is_held);
             state.limit = state.limit.min(state.held);
-            state.raise_at = Instant::now() + LOWERED_FOR;
+            state.raise_at = state.raise_at.max(Instant::now() + lowered_for);
         });
         !self.is_held
+    }
+
+    pub(crate) fn is_sole(&self) -> bool {
+        self.limit.state.lock().held == 1
     }
 
     pub(crate) fn is_contended(&self) -> bool {
@@ -203,14 +216,16 @@ mod tests {
         let take_all = || Vec::from_iter(std::iter::from_fn(|| limit.try_acquire()));
         let mut slots = take_all();
         assert_eq!(slots.len(), 8);
-        assert!(slots[3..].iter_mut().all(Slot::give_up));
+        assert!(slots[3..].iter_mut().all(|slot| slot.give_up(true)));
         drop(slots);
         assert_eq!(take_all().len(), 3);
         tokio::time::sleep(LOWERED_FOR).await;
         assert_eq!(take_all().len(), 4);
         tokio::time::sleep(LOWERED_FOR).await;
         assert_eq!(take_all().len(), 8);
-        assert!(!limit.try_acquire().unwrap().give_up());
+        assert!(!limit.try_acquire().unwrap().give_up(false));
         assert_eq!(take_all().len(), 1);
+        tokio::time::sleep(RAISE_INTERVAL).await;
+        assert_eq!(take_all().len(), 2);
     }
 }

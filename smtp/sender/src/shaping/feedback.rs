@@ -19,7 +19,10 @@ impl Lane {
     ) -> bool {
         let scopes = replies::limited_scopes(results, mail);
         for (scope, status) in &scopes {
-            self.pause(epoch, scope.clone(), mail, status).await;
+            // Other nodes may be delivering on the connections that the relay host allows.
+            if self.relay.is_none() || !replies::is_connection_limit(status) {
+                self.pause(epoch, scope.clone(), mail, status).await;
+            }
         }
         if epoch.is_some() {
             self.resume(epoch, mail, results).await;
@@ -93,9 +96,10 @@ impl Lane {
 
     /// Records why the host refuses the login, or that it accepts it.
     pub(crate) async fn record_login(&self, refusal: Option<&DeliveryDiagnostic>) {
-        let record = |state: &mut ProviderState| state.record_login(refusal, self.now());
-        if record(&mut self.provider.row.cached()) {
-            self.provider.row.update(record).await;
+        let (reply, now) = (refusal.and_then(|status| status.reply.as_deref()), self.now());
+        // A cached refusal may be one that an administrator has just cleared.
+        if reply.is_some() || self.provider.row.cached().login_refusal(now).is_some() {
+            self.provider.row.update(|state| state.record_login(reply, now)).await;
         }
     }
 

@@ -53,7 +53,7 @@ fn probes_rotate_among_recipient_domains() {
 
 #[test]
 fn relay_host_with_a_connection_limit_is_not_paused() {
-    run_in_child("connections");
+    run_in_child("connections crowded-relay silent-relay");
 }
 
 fn run_in_child(scenarios: &str) {
@@ -95,6 +95,8 @@ async fn run(name: &str, seed: u64) {
     match name {
         "connections" => connections(seed).await,
         "rotation" => rotation(seed).await,
+        "crowded-relay" => unusable_relay(seed, Refusal::Always, 30).await,
+        "silent-relay" => unusable_relay(seed, Refusal::Silence, 120).await,
         _ => limit_beside_personal_mail(name, seed).await,
     }
 }
@@ -250,6 +252,20 @@ async fn connections(seed: u64) {
     // asks the others when it has none.
     let per_minute = if nodes == 1 { 1 } else { 10 };
     assert!((1..=nodes * (20 + per_minute * minutes)).contains(&refusals), "{refusals}");
+}
+
+/// The mail for a relay host that takes no connection returns to the queue, and nothing is paused.
+async fn unusable_relay(seed: u64, refusal: Refusal, domains: usize) {
+    let mut site = Site::start(seed, 1, Outside::new(None, Some(refusal)));
+    let to = |number| format!("#@d{number}.relayed.test");
+    for _ in 0..domains / 30 {
+        let first = site.submitted.len();
+        let everybody = (first..first + 30).map(to).collect::<Vec<_>>().join(" ");
+        site.submit(NEWSLETTER, "issue", &everybody).await;
+    }
+    sleep(MINUTE).await;
+    let (runner, shaper) = &site.nodes[0];
+    assert_eq!((runner.handle().active_jobs(), shaper.paused()), (0, Vec::new()));
 }
 
 struct Site {

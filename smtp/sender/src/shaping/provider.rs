@@ -231,19 +231,14 @@ impl ProviderState {
         self.login_refusal.as_ref().filter(|(until, _)| now < *until).map(|(_, reply)| &**reply)
     }
 
-    /// Records a refused or an accepted login. Returns true if that is news.
-    pub(super) fn record_login(
-        &mut self,
-        refusal: Option<&DeliveryDiagnostic>,
-        now: Timestamp,
-    ) -> bool {
+    /// Records the reply to a refused login, or that one was accepted. A repeated refusal changes
+    /// nothing until the report is half over.
+    pub(super) fn record_login(&mut self, reply: Option<&str>, now: Timestamp) {
         let renew_by = now.saturating_add(LOGIN_REFUSAL_LIFETIME / 2);
-        let known = self.login_refusal(if refusal.is_some() { renew_by } else { now });
-        let is_news = known.is_some() != refusal.is_some();
-        let reply = refusal.and_then(|status| status.reply.as_deref());
-        let until = now.saturating_add(LOGIN_REFUSAL_LIFETIME);
-        self.login_refusal = reply.map(|reply| (until, reply.chars().take(TEXT_MAX).collect()));
-        is_news
+        if reply.is_none() || self.login_refusal(renew_by).is_none() {
+            let until = now.saturating_add(LOGIN_REFUSAL_LIFETIME);
+            self.login_refusal = reply.map(|reply| (until, reply.chars().take(TEXT_MAX).collect()));
+        }
     }
 
     pub(super) fn connection_request(&self, now: Timestamp) -> Option<Timestamp> {

@@ -89,7 +89,8 @@ fn meanings(text: &str) -> impl Iterator<Item = Meaning> {
 /// Chooses between the author's and the envelope's domain, which differ in forwarded mail.
 fn named_domain<'a>(reply: &str, mail: &'a MailTraits) -> Option<&'a Domain> {
     let named = mail.sender_domains().find(|own| words(reply).any(|word| names(&word, own)));
-    let by_spf = mail.envelope_domain.as_ref().filter(|_| words(reply).any(|word| word == "spf"));
+    let has = |wanted: &str| words(reply).any(|word| word == wanted);
+    let by_spf = mail.envelope_domain.as_ref().filter(|_| has("spf") && !has("dkim"));
     by_spf.or(named).or(mail.sender_domains().next())
 }
 
@@ -125,7 +126,8 @@ fn normalise(reply: &str, status: &str, mail: Option<&MailTraits>) -> String {
             text.extend([class, " "]);
         }
     }
-    text
+    // Postfix puts this before any reply to RCPT, whatever its cause.
+    text.replace("<recipient> recipient address rejected ", "")
 }
 
 fn words(reply: &str) -> impl Iterator<Item = String> {

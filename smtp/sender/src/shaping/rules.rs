@@ -67,10 +67,9 @@ pub(super) const RULES: &[(Meaning, &[&str])] = &[
         " 4.4.5 ", "^421 4.7.",
     ]),
     // Gmail's quota per Message-ID, and the authentication of one message (RFC 7372 §3, and Gmail).
-    (Names(Message), &[
-        "message id", " 4.7.20 ", " 4.7.21 ", " 4.7.22 ", " 4.7.26 ", " 4.7.27 ", " 4.7.30 ",
-        " 4.7.31 ", " 4.7.32 ", " 4.7.40 ",
-    ]),
+    (Names(Message), &["message id", " 4.7.20 ", " 4.7.21 ", " 4.7.22 ", " 4.7.26 "]),
+    // Gmail's requirements for the domains of bulk senders.
+    (Names(SenderDomain), &[" 4.7.27 ", " 4.7.30 ", " 4.7.31 ", " 4.7.32 ", " 4.7.40 "]),
     // Comcast's limit per domain.
     (LimitOn(SenderDomain), &["rl000010"]),
     (Names(SenderDomain), &[

@@ -74,6 +74,10 @@ pub(super) enum Refusal {
     Greeting,
     Login,
     Mail,
+    /// Every connection is one too many.
+    Always,
+    /// Every connection times out.
+    Silence,
 }
 
 pub(super) struct Outside {
@@ -149,13 +153,21 @@ impl MailTransport for ModelTransport {
             let host = hosts.map_or(RELAY, |(_, hosts)| hosts[hosts.len() - 1]);
             let outside = Arc::clone(&self.outside);
             let is_full = outside.connections.load(Relaxed) >= RELAY_CONNECTIONS_MAX;
-            let refusal = outside.refusal.filter(|_| is_full);
+            let refusal = outside
+                .refusal
+                .filter(|step| is_full || matches!(step, Refusal::Always | Refusal::Silence));
             outside.connections.fetch_add(refusal.is_none().into(), Relaxed);
             outside.refused_connections.fetch_add(refusal.is_some().into(), Relaxed);
             let connection = ModelConnection { outside, host, is_refused: refusal.is_some() };
             sleep(if refusal == Some(Refusal::Greeting) { LATENCY / 4 } else { LATENCY }).await;
             let status = match refusal {
-                Some(Refusal::Greeting) => said(host, "421 4.7.0 Error: too many connections"),
+                Some(Refusal::Greeting | Refusal::Always) => {
+                    said(host, "421 4.7.0 Error: too many connections")
+                }
+                Some(Refusal::Silence) => {
+                    sleep(Duration::from_secs(30)).await;
+                    DeliveryDiagnostic::about_host(host, "4.4.1", "no connection: timed out")
+                }
                 Some(Refusal::Login) => DeliveryDiagnostic {
                     status: LOGIN_REFUSED_STATUS.to_owned(),
                     ..said(host, TOO_MANY_CONNECTIONS)

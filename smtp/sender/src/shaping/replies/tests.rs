@@ -47,6 +47,7 @@ fn limits_on_our_address_or_on_nothing_pause_the_provider() {
             "421 4.4.2 Message submission rate for this client has exceeded the configured limit",
             "421 4.1.0 Throttled - https://postmaster.test/smtp-error-codes.php#RL000003",
             "451 4.2.0 Throttled",
+            "450 4.7.1 <r0@remote.test>: Recipient address rejected: Rate limit reached",
             "421 mwinf5c77 ME Service refuse. Veuillez essayer plus tard. OFR_999 [999]",
             "451 Veuillez essayer plus tard. OFR004_999",
         ],
@@ -64,12 +65,15 @@ fn limits_on_a_sender_domain_pause_the_one_that_is_named() {
             "451 4.2.0 Throttled - https://postmaster.test/smtp-error-codes.php#RL000010",
             "451 4.7.1 news.shop.test has sent too many messages",
             "550 Domain frequency limited",
+            "421 4.7.40 rate limited because the sending domain doesn't have a DMARC record",
+            "421 4.7.32 rate limited: From isn't aligned with the SPF or DKIM organizational domain",
         ],
     );
     assert_pause(
         "the sender domain example.test",
         &[
             "421 4.7.28 unusual rate of mail originating from your SPF domain",
+            "421 4.7.27 rate limited because SPF did not pass for this message",
             "421 4.7.28 unusual rate of mail originating from your DKIM domain [example.test 36]",
             "450 4.7.1 <sender@example.test>: Sender address rejected: rate limit exceeded",
         ],
@@ -99,6 +103,7 @@ fn limits_on_a_mailbox_or_its_domain_pause_it() {
             "451 4.7.1 <r0@remote.test>: rate limit exceeded",
             "432 4.3.2 STOREDRV.Deliver; recipient thread limit exceeded",
             "452 Too many messages in mailbox",
+            "450 <r0@remote.test>: Recipient address rejected: this mailbox gets too much mail",
         ],
     );
     assert_pause("delivery for remote.test", &["451 Rate limit of the recipient domain reached"]);

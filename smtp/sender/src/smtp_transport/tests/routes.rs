@@ -92,12 +92,18 @@ async fn add_relay_host(world: &mut World, replies: &[(&'static str, &'static st
 #[tokio::test]
 async fn refused_login_is_reported_until_one_is_accepted() {
     let (mut world, rig) = (World::new().await, Rig::new());
-    add_relay_host(&mut world, &[("AUTH", "535 5.7.8 wrong password")]).await;
+    add_relay_host(&mut world, &[("AUTH", "535 5.7.8 wrong password"); 2]).await;
     let (_runner, shaper) = start(&world, &rig, &[]);
     assert_eq!(attempt(&rig, &["a@one.test"]).await, 1);
     let (relay, reply) = shaper.refused_logins().pop_first().unwrap();
     assert!(relay.starts_with("smart.test:") && reply == "535 5.7.8 wrong password");
-    attempt(&rig, &["b@two.test"]).await;
+    retry_providers(&rig.store).await.unwrap();
+    assert_eq!(attempt(&rig, &["b@two.test"]).await, 2);
+    let other_node = TrafficShaper::new(Arc::new(rig.store.connect_process()), Duration::ZERO);
+    let provider = world.courier().provider(&domain("two.test"), &Default::default()).await;
+    other_node.lane(&provider.unwrap(), &Default::default(), 1).clearance().await;
+    assert_eq!(other_node.refused_logins().len(), 1);
+    attempt(&rig, &["c@three.test"]).await;
     assert!(shaper.refused_logins().is_empty());
 }
 
