@@ -39,7 +39,9 @@ function resembles(line: string, other: string): boolean {
  * The lines that hold an earlier version of `signature`: those from a separator on, or else the last ones that are like
  * its own, in the same order. A postscript is never a part of it. If there is none, the empty range at the end.
  */
-function signatureRange(lines: string[], signature: string): [start: number, end: number] {
+function signatureRange(lines: string[], signature: string, inserted: string): [start: number, end: number] {
+  // For an identity without a signature, a block after a separator is the template's own text.
+  if (!signature.trim() && !inserted.trim()) return [lines.length, lines.length];
   const isBlank = (index: number) => !lines[index]?.trim();
   const endFrom = (index: number, isEnd = (_: number) => false) =>
     [...lines, ""].findIndex(
@@ -67,7 +69,7 @@ function signatureRange(lines: string[], signature: string): [start: number, end
 function replacedInText(text: string, known: string, inserted: string): string {
   const all = text.split("\n");
   const quote = all.findIndex((line, index) => QUOTE.test(line) || all[index + 1]?.startsWith(">"));
-  const [start, end] = signatureRange(quote < 0 ? all : all.slice(0, quote), known);
+  const [start, end] = signatureRange(quote < 0 ? all : all.slice(0, quote), known, inserted);
   const parts = [all.slice(0, start).join("\n").trimEnd(), inserted.trim(), all.slice(end).join("\n").trim()];
   return `${parts.filter((part, index) => part || index === 0).join("\n\n")}\n`;
 }
@@ -95,7 +97,7 @@ function replacedInHtml(html: string, known: string, inserted: string): string {
   const kind = marked[0]?.dataset.signature;
   if (kind === "edited") return html;
   const place = document.createComment("");
-  const [start, end] = signatureRange(blocks.map(textOf), known);
+  const [start, end] = signatureRange(blocks.map(textOf), known, inserted);
   const old = marked.length > 0 ? marked : blocks.slice(start, end);
   body.insertBefore(place, old[0] ?? all[blocks.length] ?? null);
   const [before, after] = typedLines(kind ? [] : marked.flatMap((element) => [...element.childNodes]), known);

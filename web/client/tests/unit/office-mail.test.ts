@@ -91,7 +91,11 @@ test("a plain template from an earlier version gets the current signature, and k
 test("a new plain template loses its signature however much that has changed", () => {
   const [saved] = forTemplate(plain("Hello\n\nAnna\n"), { html: "", text: "", pictures: [] }, signer("Anna"));
   assert.equal(withCurrentSignature(saved, signer("The board")).text, "Hello\n\nThe board\n");
-  assert.equal(withCurrentSignature(saved, signer("")).text, "Hello\n");
+});
+
+test("a template keeps the block after its separator if the identity has no signature", () => {
+  const text = "Hello\n-- \nSales team\nTel. 040 111\n";
+  for (const use of [withCurrentSignature, withoutSignature]) assert.equal(use(plain(text), signer("")).text, text);
 });
 
 async function openAccount() {
