@@ -5,9 +5,9 @@ use std::ops::Range;
 use mailrook_mime::slice_range;
 use mailrook_read_ahead::BodyReadAhead;
 use mailrook_search_text::{PART_TEXT_BYTES_MAX, SearchedText, binary_parts};
-use mailrook_shard::EmailRecord;
+use mailrook_shard::EmailDetail;
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError};
-use mailrook_types::{AccountId, BlobHash, BodyPart};
+use mailrook_types::{AccountId, BlobHash, BodyPart, MessageId};
 
 use crate::reserve_search_memory;
 
@@ -27,12 +27,11 @@ const GAP_MAX: u32 = 1 << 10;
 pub async fn with_searched_text<T: Send + 'static>(
     store: &dyn Mailstore,
     account: AccountId,
-    email: EmailRecord,
+    (message, stored): (MessageId, Option<EmailDetail>),
     needs_body: bool,
     job: impl FnOnce(&SearchedText, &BodyPart) -> T + Send + 'static,
 ) -> Result<Option<(T, bool)>, StoreError> {
-    let message = email.message;
-    let Some(stored) = email.detail else {
+    let Some(stored) = stored else {
         return Ok(None);
     };
     let structure = ParsedMessageDetail::decode(&stored.detail)

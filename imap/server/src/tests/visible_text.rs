@@ -10,8 +10,11 @@ use std::{
 
 use mailrook_mime::parse_structure;
 use mailrook_search_text::{Fields, Keyword, KeywordMatcher, SearchedText, TermPattern};
-use mailrook_store_api::{AttachmentTexts, KeywordMatches, MessageSet, WordMatches};
-use mailrook_types::MessageId;
+use mailrook_store_api::{
+    AttachmentTexts, KeywordMatches, Mailstore, MailstoreCalls, MessageSet, WordMatches,
+    shard::shard_query,
+};
+use mailrook_types::{Feature, MessageId, feature::LEVEL_HIGHEST};
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng},
@@ -111,6 +114,11 @@ impl SampleIndex {
 
 /// Starts a front end with the setting on, and the samples in INBOX.
 async fn start(samples: &[Sample]) -> (Rig, Arc<SampleIndex>) {
+    start_from_level(samples, LEVEL_HIGHEST).await
+}
+
+/// Stores the samples at a feature level, and then raises it.
+async fn start_from_level(samples: &[Sample], level: u32) -> (Rig, Arc<SampleIndex>) {
     let terms = samples.iter().map(|sample| {
         let mut terms = Vec::new();
         sample.searched_text().for_each_term(|term| terms.push(term.to_vec()));
@@ -123,7 +131,9 @@ async fn start(samples: &[Sample]) -> (Rig, Arc<SampleIndex>) {
         asked: AtomicUsize::new(0),
     });
     let rig = Rig::with(|settings| settings.imap.search_visible_text = true).await;
+    rig.twin.set_level(level);
     rig.add_raw(samples.iter().map(Sample::raw)).await;
+    rig.twin.set_level(LEVEL_HIGHEST);
     (with_word_index(rig, Arc::clone(&index)), index)
 }
 
@@ -362,5 +372,17 @@ async fn word_index_gets_a_bounded_number_of_different_phrases() {
     ] {
         assert_eq!(Vec::from_iter(found(&mut client, &format!("SEARCH {search}")).await), uids);
         assert_eq!(index.asked.swap(0, Relaxed), asked);
+    }
+}
+
+#[tokio::test]
+async fn search_uses_the_email_index_but_does_not_build_it() {
+    let (rig, _) = start_from_level(&documents(), Feature::Emails.level() - 1).await;
+    let (mut client, store): (_, &dyn Mailstore) = (rig.selected().await, &rig.twin);
+    for is_indexed in [false, true] {
+        assert_eq!(found(&mut client, "UID SEARCH BODY \"has shipped\"").await, [1].into());
+        let probe = shard_query::emails(rig.account, vec![MessageId(1)], false);
+        assert_eq!(store.read_account(rig.account, probe).await.unwrap().is_ok(), is_indexed);
+        store.index_emails(rig.account).await.unwrap();
     }
 }

@@ -172,6 +172,7 @@ async fn snippet(
     }
     let build =
         move |text: &SearchedText, structure: &BodyPart| builder.build(message, text, structure);
+    let email = (message, email.detail);
     match with_searched_text(&*methods.store, account, email, needs_body, build).await {
         Ok(Some((snippet, _))) => Ok(snippet),
         // RFC 8621 §5: null if the server cannot determine a snippet.

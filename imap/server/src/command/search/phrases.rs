@@ -7,11 +7,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_message_scan::with_searched_text;
 use mailrook_search::MatchResult;
 use mailrook_search_text::{Fields, Keyword, KeywordMatcher, SearchedText};
-use mailrook_store_api::{KeywordMatches, Mailstore, MessageSet, StoreError, shard::EmailRecord};
+use mailrook_store_api::{
+    KeywordMatches, Mailstore, MailstoreCalls, MessageSet, StoreError,
+    shard::{EmailDetail, MessageDetail, shard_query},
+};
 use mailrook_types::{AccountId, BodyPart, Feature, MailboxId, MessageId, UidSet};
 
 use crate::session::SelectedMailbox;
@@ -88,30 +90,17 @@ impl Phrases {
         Ok(PhraseHits { by_phrase, all })
     }
 
-    /// Reads messages, and returns those of the `open` tests that hold.
+    /// Reads a message, and returns those of its `open` tests that hold.
     pub(super) async fn verify(
         &self,
         store: &dyn Mailstore,
         account: AccountId,
+        (message, stored): (MessageId, MessageDetail),
         open: &PhraseTests,
     ) -> Result<PhraseTests, StoreError> {
-        let mut ids: Vec<MessageId> = open.iter().map(|(message, _)| *message).collect();
-        ids.dedup();
-        let mut reads = Vec::new();
-        for email in store.emails(account, ids, true).await?.unwrap_or_default() {
-            reads.push(self.verify_email(store, account, email, open));
-        }
-        stream::iter(reads).buffer_unordered(VERIFIED_PAGE).try_concat().await
-    }
-
-    async fn verify_email(
-        &self,
-        store: &dyn Mailstore,
-        account: AccountId,
-        email: EmailRecord,
-        open: &PhraseTests,
-    ) -> Result<PhraseTests, StoreError> {
-        let own = open.range((email.message, 0)..(email.message, PHRASES_MAX));
+        let MessageDetail { hash, body_size, prefix, detail, .. } = stored;
+        let email = (message, Some(EmailDetail { hash, body_size, prefix, detail }));
+        let own = open.range((message, 0)..(message, PHRASES_MAX));
         let mut pairs: PhraseTests = own.copied().collect();
         let matchers = self.matchers.clone();
         let test = move |text: &SearchedText, _: &BodyPart| {
@@ -142,7 +131,8 @@ impl PhraseHits {
         self.all.contains(message)
     }
 
-    /// Returns the UIDs of the hits in a mailbox; `None` if there are too many hits.
+    /// Returns the UIDs of the hits in a mailbox; `None` if there are too many hits, or if the
+    /// account has no email index, which is not built for this.
     pub(super) async fn locate(
         &self,
         store: &dyn Mailstore,
@@ -153,6 +143,12 @@ impl PhraseHits {
         let ids: Vec<MessageId> = ids.take(LOCATED_MAX + 1).map(MessageId).collect();
         if ids.len() > LOCATED_MAX {
             return Ok(None);
+        }
+        if let Some(first) = ids.first() {
+            let probe = shard_query::emails(account, vec![*first], false);
+            if store.read_account(account, probe).await?.is_err() {
+                return Ok(None);
+            }
         }
         let emails = store.emails(account, ids, false).await?.unwrap_or_default();
         let copies = emails.iter().flat_map(|email| &email.locations);

@@ -4,8 +4,9 @@
 //! therefore holds only one page of index entries, one page of signatures or details, and the texts
 //! for which it has acquired memory.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::try_join_all;
 use mailrook_call_context::StaleReads;
 use mailrook_message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanSource};
 use mailrook_net::SessionEndSignal;
@@ -20,6 +21,7 @@ use super::{
 use crate::{
     MailAccessContext,
     command_result::{CommandError, MAILBOX_GONE},
+    detail_pages::DetailPages,
     progress::Progress,
     sequence_map::SequenceMap,
     session::SelectedMailbox,
@@ -254,16 +256,30 @@ impl MailboxScan {
         let mut hits: Vec<_> =
             pending.iter_mut().filter(|one| self.phrase_hits.contains(id(one))).collect();
         for page in hits.chunks_mut(VERIFIED_PAGE) {
-            let mut open = PhraseTests::new();
+            let (mut open, mut ids) = (PhraseTests::new(), BTreeMap::new());
             for one in page.iter_mut() {
                 let message = id(one);
-                open.extend(
-                    self.program
-                        .open_phrases(&mut one.results)
-                        .map(|(phrase, _)| (message, phrase)),
-                );
+                for (phrase, _) in self.program.open_phrases(&mut one.results) {
+                    open.insert((message, phrase));
+                    ids.insert(one.uid, message);
+                }
             }
-            let found = self.program.phrases.verify(self.store(), self.account, &open).await?;
+            let (store, account, uids) =
+                (self.store(), self.account, ids.keys().copied().collect());
+            let mut details = DetailPages::new(account, self.mailbox, uids, VERIFIED_PAGE as u32);
+            let mut reads = Vec::new();
+            while let Some(details) = details.next(store).await? {
+                for stored in details {
+                    let Some(&message) = ids.get(&stored.uid) else { continue };
+                    reads.push(self.program.phrases.verify(
+                        store,
+                        account,
+                        (message, stored),
+                        &open,
+                    ));
+                }
+            }
+            let found = PhraseTests::from_iter(try_join_all(reads).await?.into_iter().flatten());
             for one in page {
                 let message = id(one);
                 for (phrase, result) in self.program.open_phrases(&mut one.results) {

@@ -148,6 +148,7 @@ impl EmailScan<'_> {
             filter.test_text(text, &row, &mut results);
             (at, results)
         };
+        let email = (email.message, email.detail);
         self.accept(with_searched_text(self.store, self.account, email, needs_body, test).await)
     }
 
