@@ -14,7 +14,7 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
     sync::Mutex,
-    time::Instant,
+    time::{Instant, timeout_at},
 };
 
 use crate::{
@@ -86,8 +86,10 @@ impl Extractor {
             let Some(skipped_steps) = fatal_step else { break };
             let seconds_left = CPU_SECONDS_MAX.saturating_sub(start.elapsed().as_secs());
             let command = command(seconds_left.max(RESUMED_CPU_SECONDS_MIN), skipped_steps);
-            let more;
-            (more, fatal_step) = self.run(command, document).await?;
+            // All children share one timeout, and a failure keeps the text that was read.
+            let resumed = timeout_at(start + TIMEOUT, self.run(command, document));
+            let Ok(Ok((more, step))) = resumed.await else { break };
+            fatal_step = step;
             match (&mut all, more) {
                 (Extraction::Text(text), Extraction::Text(more)) => {
                     text.push_str(&more[..more.floor_char_boundary(TEXT_BYTES_MAX - text.len())]);
@@ -203,7 +205,7 @@ mod tests {
 
     #[tokio::test]
     async fn member_that_kills_the_child_is_skipped() {
-        let command = |_, skipped_steps| match skipped_steps {
+        let command = |_: u64, skipped_steps: usize| match skipped_steps {
             0 => shell(r"printf 'ready\n\0first\n\0'; kill -ABRT $$"),
             2 => shell(r"printf 'ready\n\0\0\0'; kill -XCPU $$"),
             3 => shell(r"printf 'ready\n\0\0\0\0last\n'"),
@@ -212,6 +214,13 @@ mod tests {
         let extractor = Extractor::new();
         let result = extractor.run_and_resume(command, b"").await.unwrap();
         assert_eq!(result, Extraction::Text("first\nlast\n".to_owned()));
+
+        let failing_later = |cpu_seconds, skipped_steps| match skipped_steps {
+            0 => command(cpu_seconds, 0),
+            _ => shell("exit 127"),
+        };
+        let result = extractor.run_and_resume(failing_later, b"").await.unwrap();
+        assert_eq!(result, Extraction::Text("first\n".to_owned()));
 
         let always_dying = |_, _| shell(r"printf 'ready\n\0a\n'; exit 101");
         let result = extractor.run_and_resume(always_dying, b"").await.unwrap();
