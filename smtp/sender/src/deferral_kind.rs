@@ -10,7 +10,7 @@ use mailrook_types::Address;
 
 use crate::{
     DeliveryDiagnostic,
-    shaping::{POSTPONED_STATUS, replies},
+    shaping::{POSTPONED_STATUS, PauseScope, replies},
 };
 
 /// Kind of a deferral.
@@ -40,10 +40,12 @@ pub fn awaits_postmaster(recipient: &QueuedRecipient) -> bool {
 }
 
 /// True if this recipient was last deferred by a provider's limit, or postponed for a pause or rate.
+/// A limit on one message or mailbox does not count.
 pub fn is_throttled(recipient: &QueuedRecipient) -> bool {
     let last = recipient.last_diagnostic.as_deref().map(DeliveryDiagnostic::parse);
-    last.is_some_and(|last| {
-        last.kind() == Some(DeferralKind::Postponed) || replies::is_limit(&last)
+    last.is_some_and(|last| match (last.kind(), &last.reason) {
+        (Some(DeferralKind::Postponed), Some(reason)) => !PauseScope::is_individual_in(reason),
+        _ => replies::is_general_limit(&last, &recipient.address),
     })
 }
 
@@ -131,6 +133,24 @@ mod tests {
         ] {
             assert_eq!(status.to_string(), stored);
             assert_eq!([status.kind(), stored_kind(stored)], [Some(kind.clone()), Some(kind)]);
+        }
+    }
+
+    #[test]
+    fn limit_on_one_message_or_mailbox_does_not_throttle_the_destination() {
+        for (last, expected) in [
+            ("mx.test is throttling delivery: 421 4.7.28 slow down (4.4.5)", true),
+            ("mx.test is throttling delivery for a.test: 421 4.7.28 slow down (4.4.5)", true),
+            ("delivery to mx.test is resuming (4.4.5)", true),
+            ("mx.test said: 450 4.7.1 <a@a.test>: Recipient address rejected: rate limit", true),
+            ("mx.test is throttling delivery to a@a.test: 450 4.2.1 too fast (4.4.5)", false),
+            ("mx.test is throttling the message <m>: 421 4.7.26 rate limited (4.4.5)", false),
+            ("mx.test said: 451 4.7.1 <a@a.test>: rate limit exceeded", false),
+            ("mx.test said: 421 4.7.26 rate limited", false),
+        ] {
+            let last_diagnostic = Some(last.to_owned());
+            let to = QueuedRecipient { last_diagnostic, ..recipient("a@a.test") };
+            assert_eq!(is_throttled(&to), expected, "{last}");
         }
     }
 

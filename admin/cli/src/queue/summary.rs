@@ -14,6 +14,9 @@ use crate::{
 /// Maximum length of a remote response in the table.
 const ANSWER_CHARS_MAX: usize = 80;
 
+/// Number of destinations whose oldest jobs the server reads.
+const DETAILED_MAX: usize = 25;
+
 /// Shows the queued mail for each destination, and the top senders.
 pub(super) fn run(context: &Context) -> Result<(), CliError> {
     let overview = context.send(AdminRequest::queue_summary(None))?;
@@ -45,10 +48,18 @@ fn text(overview: &QueueOverview) -> String {
     let heads = ["DESTINATION", "JOBS", "SENDING", "OLDEST", "BACKOFF", "LAST RESPONSE"];
     let senders = overview.senders.as_ref();
     let senders = senders.map(|senders| senders_text(senders, overview.jobs));
+    let mut rest = overview.destinations.iter().skip(DETAILED_MAX);
+    let footnote = rest.any(|of| of.oldest_age_ms.is_none()).then(|| {
+        format!(
+            "Only the first {DETAILED_MAX} rows show the oldest mail, pauses and the last response. \
+             For another, run `mailrook queue list --recipient DOMAIN`.\n"
+        )
+    });
     format!(
-        "{}\n\n{}{}",
+        "{}\n\n{}{}{}",
         one_line_overview(overview),
         table(&heads, &rows, ""),
+        footnote.unwrap_or_default(),
         senders.unwrap_or_default()
     )
 }
@@ -137,5 +148,11 @@ mod tests {
              remote.test    12        0      3h       5m  no connection to mx.remote.test\n"
         );
         assert_eq!(text(&QueueOverview::default()), "Nothing is queued.");
+
+        let mut long = overview;
+        long.destinations.resize(DETAILED_MAX + 1, long.destinations[0].clone());
+        assert!(!text(&long).contains("Only the first 25 rows"));
+        long.destinations[DETAILED_MAX].oldest_age_ms = None;
+        assert!(text(&long).contains("Only the first 25 rows"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use mailrook_types::Domain;
+use mailrook_types::{Address, Domain};
 
 use super::{
     rules::{Cause, Meaning, RULES},
@@ -18,6 +18,12 @@ pub(crate) fn has_limit(results: &AttemptResults) -> bool {
 /// True if the reply asks for less mail of some kind.
 pub(crate) fn is_limit(status: &DeliveryDiagnostic) -> bool {
     cause(status, None).is_some()
+}
+
+/// True if the reply to this recipient is a limit on more than one message or mailbox.
+pub(crate) fn is_general_limit(status: &DeliveryDiagnostic, recipient: &Address) -> bool {
+    let cause = cause(status, Some(&MailTraits::for_recipient(recipient)));
+    !matches!(cause, None | Some(Cause::Message | Cause::Mailbox))
 }
 
 /// True if the reply says that this client has too many connections.
@@ -42,7 +48,7 @@ pub(super) fn limited_scopes<'a>(
         let reply = status.reply.as_deref().unwrap_or_default();
         let subject = match cause {
             Cause::Client | Cause::Connections | Cause::RecipientDomain => Some(Subject::All),
-            Cause::SenderDomain => named_domain(reply, mail).cloned().map(Subject::SenderDomain),
+            Cause::SenderDomain => named_sender(reply, mail),
             Cause::Message => mail.origin.clone().map(|origin| Subject::Message(origin.message)),
             Cause::Mailbox => {
                 // A 421, or a reply to the data, is the result of every recipient.
@@ -83,15 +89,23 @@ fn meanings(text: &str) -> impl Iterator<Item = Meaning> {
     let has_phrase = move |phrase: &&str| {
         phrase.split('*').try_fold(text, |rest, part| Some(rest.split_once(part)?.1)).is_some()
     };
-    RULES.iter().filter(move |(_, phrases)| phrases.iter().any(has_phrase)).map(|row| row.0)
+    let rows = RULES.iter().filter(move |(_, phrases)| phrases.iter().any(has_phrase));
+    rows.map(|row| row.0).take_while(|meaning| *meaning != Meaning::Quotation)
 }
 
-/// Chooses between the author's and the envelope's domain, which differ in forwarded mail.
-fn named_domain<'a>(reply: &str, mail: &'a MailTraits) -> Option<&'a Domain> {
+/// Chooses among the addresses and domains of author and envelope, which differ in forwarded mail.
+fn named_sender(reply: &str, mail: &MailTraits) -> Option<Subject> {
+    let is_about_domain = words(reply).any(|word| {
+        matches!(&*word, "domain" | "dkim" | "spf")
+            || (!word.contains('@') && mail.sender_domains().any(|own| names(&word, own)))
+    });
+    if !is_about_domain && let Some(address) = words(reply).find(|it| mail.senders.contains(it)) {
+        return Some(Subject::Sender(address));
+    }
     let named = mail.sender_domains().find(|own| words(reply).any(|word| names(&word, own)));
     let has = |wanted: &str| words(reply).any(|word| word == wanted);
     let by_spf = mail.envelope_domain.as_ref().filter(|_| has("spf") && !has("dkim"));
-    by_spf.or(named).or(mail.sender_domains().next())
+    by_spf.or(named).or(mail.sender_domains().next()).cloned().map(Subject::SenderDomain)
 }
 
 /// True if the word is the domain, a parent of it, or an address in it.

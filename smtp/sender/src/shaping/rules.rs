@@ -6,7 +6,7 @@
 //! they stand for. In a phrase, `*` matches any text.
 
 use Cause::{Client, Connections, Mailbox, Message, RecipientDomain, SenderDomain};
-use Meaning::{Limit, LimitOn, Names, NoLimit, SessionLimit};
+use Meaning::{Limit, LimitOn, Names, NoLimit, Quotation, SessionLimit};
 
 /// Subject of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +15,7 @@ pub(super) enum Cause {
     Client,
     /// The number of our concurrent connections.
     Connections,
+    /// The sender's domain, or its address if the reply names only that.
     SenderDomain,
     RecipientDomain,
     Message,
@@ -23,6 +24,8 @@ pub(super) enum Cause {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Meaning {
+    /// The reply passes on the words of a third host, so no other row applies.
+    Quotation,
     NoLimit,
     /// A new connection cures it, so nothing is paused.
     SessionLimit,
@@ -37,6 +40,11 @@ pub(super) enum Meaning {
 /// row with a cause says on what.
 #[rustfmt::skip]
 pub(super) const RULES: &[(Meaning, &[&str])] = &[
+    // Address verification by Postfix and Exim, and Exchange as a proxy.
+    (Quotation, &[
+        " said ", "refused to talk to me", "unverified address", "undeliverable address",
+        "while verifying", " callout ", "responded with", "remote server returned",
+    ]),
     // Gmail and QQ also reject for good. A pause keeps the remaining mail from bouncing.
     (Limit, &[" 4.7.28 ", " 5.7.28 ", "frequency limited"]),
     (NoLimit, &["^2", "^3", "^5"]),
@@ -46,8 +54,10 @@ pub(super) const RULES: &[(Meaning, &[&str])] = &[
     ]),
     (NoLimit, &[
         "greylist", "graylist", "grey list", "gray list", "postgrey", "not in whitelist",
-        "over quota", "overquota", "box*full", "out of storage", "too many errors", " tls ",
-        "starttls", "connection expired",
+        "too many errors", " tls ", "starttls", "connection expired",
+        // A full mailbox (RFC 3463 §3.3).
+        " 4.2.2 ", "over quota", "overquota", "box*full", "out of storage", "mailbox quota",
+        "mailbox <*> quota", "disk quota", "storage quota", "messages in mailbox",
     ]),
     (LimitOn(Connections), &[
         "too many*connections", "too many*sessions", "concurrent*connection", "concurrent*session",
@@ -77,8 +87,10 @@ pub(super) const RULES: &[(Meaning, &[&str])] = &[
         "sender domain", "sender s domain", "your domain", "from domain", "from this domain",
         "from the domain", "domain reputation", "domain frequency", "sender frequency",
         "from <sender>", "for <sender>", "sender <sender>", "domain <sender>",
+        "<sender>*sending limit", "<sender>*sending quota", "<sender>*sending rate",
     ]),
-    (LimitOn(Mailbox), &["recipient thread"]),
+    // Exchange, and Rspamd's buckets `to`, `to_ip` and `bounce_to`.
+    (LimitOn(Mailbox), &["recipient thread", "ratelimit to *exceeded", "ratelimit bounce to "]),
     (Names(Mailbox), &[
         "user you are trying", "this recipient", "this mailbox", "per recipient", "to <recipient>",
         "for <recipient>", "messages to <address>",
@@ -104,6 +116,5 @@ pub(super) const RULES: &[(Meaning, &[&str])] = &[
     // RFC 3463 §3.3: mailbox status.
     (Names(Mailbox), &[
         "<recipient>", " recipient ", "mailbox", " inbox ", "this user", "the user", " 4.2.1 ",
-        " 4.2.2 ",
     ]),
 ];

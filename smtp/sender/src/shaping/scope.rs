@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use mailrook_mime::{parse_address_list, parse_header_fields, parse_message_ids};
 use mailrook_store_api::shard::ClaimedDeliveryJob;
-use mailrook_types::{Domain, ReversePath};
+use mailrook_types::{Address, Domain, ReversePath};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -18,6 +18,10 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum length of a `Message-ID` that identifies a message, which bounds a provider's row.
 const MESSAGE_ID_LEN_MAX: usize = 250;
+
+/// Beginnings of the descriptions of a message's and a mailbox's scope.
+const MESSAGE: &str = "the message ";
+const MAILBOX: &str = "delivery to ";
 
 /// Part of a provider's mail. The default is all of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -33,6 +37,8 @@ pub(super) enum Subject {
     All,
     /// Domain of the envelope sender or of the author.
     SenderDomain(Domain),
+    /// Address of the envelope sender or of the author, in lower case.
+    Sender(String),
     /// [`Origin::message`].
     Message(String),
     /// Address, in lower case.
@@ -45,6 +51,8 @@ pub(crate) struct MailTraits {
     pub(super) destination: Domain,
     /// Recipients in the order of the job, in lower case.
     pub(super) mailboxes: Vec<String>,
+    /// Envelope sender and, once the header has been read, author, in lower case.
+    pub(super) senders: Vec<String>,
     pub(super) envelope_domain: Option<Domain>,
     /// `None` until the header has been read, which healthy delivery never does.
     pub(super) origin: Option<Origin>,
@@ -68,8 +76,14 @@ impl PauseScope {
         matches!(self.subject, Subject::Message(_) | Subject::Mailbox(_))
     }
 
+    /// True if the reason for a postponement is an [individual](Self::is_individual) pause.
+    pub(crate) fn is_individual_in(reason: &str) -> bool {
+        let scope = reason.split_once(" is throttling ").map_or("", |(_, scope)| scope);
+        scope.starts_with(MESSAGE) || scope.starts_with(MAILBOX)
+    }
+
     pub(super) fn needs_header(&self) -> bool {
-        matches!(self.subject, Subject::SenderDomain(_) | Subject::Message(_))
+        !matches!(self.subject, Subject::All | Subject::Mailbox(_))
     }
 
     pub(super) fn covers(&self, mail: &MailTraits) -> bool {
@@ -77,6 +91,7 @@ impl PauseScope {
             && match &self.subject {
                 Subject::All => true,
                 Subject::SenderDomain(domain) => mail.sender_domains().any(|own| own == domain),
+                Subject::Sender(address) => mail.senders.contains(address),
                 Subject::Message(id) => mail.origin.as_ref().is_some_and(|own| own.message == *id),
                 Subject::Mailbox(address) => mail.mailboxes.contains(address),
             }
@@ -89,8 +104,9 @@ impl fmt::Display for PauseScope {
         match &self.subject {
             Subject::All => f.write_str("delivery")?,
             Subject::SenderDomain(domain) => write!(f, "the sender domain {domain}")?,
-            Subject::Message(id) => write!(f, "the message {id}")?,
-            Subject::Mailbox(address) => return write!(f, "delivery to {address}"),
+            Subject::Sender(address) => write!(f, "the sender {address}")?,
+            Subject::Message(id) => write!(f, "{MESSAGE}{id}")?,
+            Subject::Mailbox(address) => return write!(f, "{MAILBOX}{address}"),
         }
         self.destination.iter().try_for_each(|domain| write!(f, " for {domain}"))
     }
@@ -99,15 +115,23 @@ impl fmt::Display for PauseScope {
 impl MailTraits {
     pub(crate) fn of(job: &ClaimedDeliveryJob) -> MailTraits {
         let mailboxes = job.recipients.iter().map(|(_, to)| to.address.to_string().to_lowercase());
+        let sender = match &job.envelope.reverse_path {
+            ReversePath::Address(sender) => Some(sender),
+            ReversePath::Null => None,
+        };
         MailTraits {
             destination: job.destination.clone(),
             mailboxes: mailboxes.collect(),
-            envelope_domain: match &job.envelope.reverse_path {
-                ReversePath::Address(sender) => Some(sender.domain.clone()),
-                ReversePath::Null => None,
-            },
+            senders: Vec::from_iter(sender.map(|sender| sender.to_string().to_lowercase())),
+            envelope_domain: sender.map(|sender| sender.domain.clone()),
             origin: None,
         }
+    }
+
+    /// Describes mail of which only a recipient is known.
+    pub(super) fn for_recipient(to: &Address) -> MailTraits {
+        let (destination, mailboxes) = (to.domain.clone(), vec![to.to_string().to_lowercase()]);
+        MailTraits { destination, mailboxes, senders: vec![], envelope_domain: None, origin: None }
     }
 
     /// Reads the header, unless that has been done. An unreadable one counts as empty.
@@ -119,7 +143,12 @@ impl MailTraits {
         let head = head.ok().and_then(Result::ok).unwrap_or_default();
         let field = |name| parse_header_fields(&head).find(|field| field.has_name(name));
         let authors = field("From").map(|from| parse_address_list(from.value)).unwrap_or_default();
-        let host = authors.into_iter().find_map(|author| author.host);
+        let author = authors.into_iter().find(|author| author.host.is_some());
+        let (local, host) = author.map_or((None, None), |author| (author.mailbox, author.host));
+        if let (Some(local), Some(host)) = (&local, &host) {
+            let address = [&local[..], b"@", &host[..]].concat();
+            self.senders.push(String::from_utf8_lossy(&address).to_lowercase());
+        }
         let id = field("Message-ID").and_then(|id| parse_message_ids(id.value).next());
         let id = id.filter(|id| id.len() <= MESSAGE_ID_LEN_MAX);
         let log_id = || attempt.job.envelope.log_id.clone();

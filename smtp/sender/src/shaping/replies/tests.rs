@@ -1,9 +1,11 @@
 //! Samples of replies, by what they pause.
 
+use mailrook_types::ReversePath;
+
 use super::*;
 use crate::{
     shaping::scope::Origin,
-    testing::{domain, job},
+    testing::{address, domain, job},
 };
 
 /// Describes what a reply pauses if all recipients get it. The mail is forwarded: its envelope is
@@ -47,6 +49,7 @@ fn limits_on_our_address_or_on_nothing_pause_the_provider() {
             "421 4.4.2 Message submission rate for this client has exceeded the configured limit",
             "421 4.1.0 Throttled - https://postmaster.test/smtp-error-codes.php#RL000003",
             "451 4.2.0 Throttled",
+            "450 4.7.1 <sender@example.test>: Sender address rejected: your IP sends too fast",
             "450 4.7.1 <r0@remote.test>: Recipient address rejected: Rate limit reached",
             "421 mwinf5c77 ME Service refuse. Veuillez essayer plus tard. OFR_999 [999]",
             "451 Veuillez essayer plus tard. OFR004_999",
@@ -75,9 +78,46 @@ fn limits_on_a_sender_domain_pause_the_one_that_is_named() {
             "421 4.7.28 unusual rate of mail originating from your SPF domain",
             "421 4.7.27 rate limited because SPF did not pass for this message",
             "421 4.7.28 unusual rate of mail originating from your DKIM domain [example.test 36]",
-            "450 4.7.1 <sender@example.test>: Sender address rejected: rate limit exceeded",
+            "450 4.7.1 <sender@example.test>: Sender address rejected: domain rate limit exceeded",
+            "450 4.7.1 <sender@example.test>: Sender address rejected: example.test is throttled",
+            "450 4.7.1 Mail from sender@example.test is rate limited, because SPF failed",
         ],
     );
+}
+
+#[test]
+fn limits_on_a_sender_address_pause_only_it() {
+    assert_pause(
+        "the sender sender@example.test",
+        &[
+            "450 4.7.1 <sender@example.test>: Sender address rejected: Rate limit exceeded, try again",
+            "450 4.7.1 <Sender@example.test>: Sender address rejected: sending quota exceeded",
+            "451 4.7.1 Too many messages from sender@example.test",
+        ],
+    );
+    let subject = Subject::Sender("sender@example.test".into());
+    let (scope, mut other) = (PauseScope { subject, destination: None }, job(1));
+    assert!(scope.covers(&MailTraits::of(&other)));
+    other.envelope.reverse_path = ReversePath::Address(address("other@example.test"));
+    assert!(!scope.covers(&MailTraits::of(&other)));
+}
+
+#[test]
+fn words_of_a_third_host_are_no_limit() {
+    for quoted in ["too many connections from your IP", "4.7.28 slow down", "max per connection"] {
+        for wrapper in [
+            "450 4.1.1 <r0@remote.test>: Recipient address rejected: unverified address:",
+            "450 4.1.7 <sender@example.test>: Sender address rejected: unverified address:",
+            "451 4.4.0 host mx.a.test[192.0.2.1] said: 421 4.7.0",
+            "451 4.4.0 host mx.a.test[192.0.2.1] refused to talk to me: 421",
+            "451 Callback setup failed while verifying <sender@example.test> Response: 421",
+        ] {
+            let reply = format!("{wrapper} {quoted}");
+            let status = DeliveryDiagnostic::parse(&format!("mx.test said: {reply}"));
+            assert!(!is_limit(&status) && !is_session_limit(&reply), "{reply}");
+            assert_eq!(paused(&reply, 1), "", "{reply}");
+        }
+    }
 }
 
 #[test]
@@ -102,7 +142,8 @@ fn limits_on_a_mailbox_or_its_domain_pause_it() {
             "450 4.2.1 The account is receiving email at a rate that prevents more",
             "451 4.7.1 <r0@remote.test>: rate limit exceeded",
             "432 4.3.2 STOREDRV.Deliver; recipient thread limit exceeded",
-            "452 Too many messages in mailbox",
+            "451 4.7.1 Ratelimit \"to\" exceeded",
+            "451 4.7.1 Ratelimit \"to_ip_from\" exceeded",
             "450 <r0@remote.test>: Recipient address rejected: this mailbox gets too much mail",
         ],
     );
@@ -122,6 +163,9 @@ fn other_failures_pause_nothing() {
         "",
         &[
             "452 4.2.2 The email account that you tried to reach is over quota.",
+            "452 4.2.2 Mailbox of r0 quota exceeded, too many messages",
+            "452 Mailbox <r0@remote.test> quota exceeded, too many messages",
+            "452 Too many messages in mailbox",
             "421 4.7.1 Greylisted, you retried too fast",
             "451 4.7.1 Try again later",
             "450 4.1.1 <throttle@remote.test>: unverified address",
