@@ -114,6 +114,8 @@ pub(crate) struct SessionDriver {
     user: Option<Box<LoginAccount>>,
     /// Credentials of `user`, after AUTH.
     grant: Option<Box<LoginGrant>>,
+    /// Address of the master who logged in as the user.
+    master: Option<Box<str>>,
     /// Rights of the logged-in user from the client table, as of the last MAIL.
     login_rights: Option<Box<ClientRights>>,
     /// Relay permission of a client that need not authenticate.
@@ -185,6 +187,7 @@ impl SessionDriver {
             hello: None,
             login: None,
             grant: None,
+            master: None,
             user: permission.as_ref().map(|permission| Box::new(permission.pseudo_account())),
             login_rights: None,
             client_permission: permission.clone(),

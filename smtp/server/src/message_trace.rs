@@ -18,7 +18,7 @@ const FIELD_BYTES_MAX: usize = 1_000;
 /// Session whose events are traced.
 pub(crate) trait TracedSession: Sync {
     fn tracer(&self) -> &Tracer;
-    /// Creates a trace event that holds the client and the id of the session's next message.
+    /// Creates a trace event that holds the client, its master, if any, and the id of the session's next message.
     fn new_event(&self) -> TraceEvent;
 }
 
@@ -87,16 +87,15 @@ impl TracedMessage {
     }
 
     fn into_event(self, session: &dyn TracedSession, results: Vec<TraceStep>) -> TraceEvent {
-        let mut steps = take_notes();
-        steps.extend(results);
+        let mut event = session.new_event();
+        event.steps.extend(take_notes().into_iter().chain(results));
         TraceEvent {
             sender: Some(self.sender),
             author: self.author.filter(|author| !author.is_empty()),
             message_id: self.message_id,
             subject: self.subject,
             size: self.size,
-            steps,
-            ..session.new_event()
+            ..event
         }
     }
 }
@@ -113,12 +112,12 @@ pub(crate) fn record_refusal(
         return;
     }
     let text = format!("at {stage}: {reply}");
-    let mut steps = take_notes();
-    steps.push(match to {
+    let mut event = TraceEvent { sender: from.map(sender_text), ..session.new_event() };
+    event.steps.extend(take_notes());
+    event.steps.push(match to {
         Some(to) => TraceStep::for_address(topic(reply), to, text),
         None => TraceStep::new(topic(reply), text),
     });
-    let event = TraceEvent { sender: from.map(sender_text), steps, ..session.new_event() };
     session.tracer().record(EventClass::Refusal, event);
 }
 

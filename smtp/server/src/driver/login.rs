@@ -77,6 +77,12 @@ impl SessionDriver {
         match mailrook_auth::confirm_login(step, &self.registration, directory).await {
             LoginStep::Challenge(challenge) => self.session.challenge(&challenge),
             LoginStep::Done(user) => {
+                self.master = None;
+                if let Some(master) = user.master {
+                    let record = directory.account_by_id(master.account).await.ok().flatten();
+                    let address = record.map(|record| record.address.to_string());
+                    self.master = Some(address.unwrap_or_else(|| "(unknown)".to_owned()).into());
+                }
                 let address = user.account.record.address.to_string();
                 info!(account = address, "logged in");
                 count(&self.shared.metrics.logins_succeeded);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use mailrook_net::Stream;
-use mailrook_trace::{Client, TraceEvent, Tracer};
+use mailrook_trace::{Client, StepCause, TraceEvent, TraceStep, Tracer};
 
 use super::{SessionDriver, SmtpSessionEnd};
 use crate::{
@@ -29,7 +29,11 @@ impl TracedSession for SessionDriver {
             tls: tls.map(|tls| Cow::Borrowed(tls.version)),
             user: self.logged_in().map(|user| user.record.address.to_string()),
         };
-        TraceEvent { client: Some(client), ..TraceEvent::new(id) }
+        // This cause hides the name from administrators of other domains.
+        let by = |master| StepCause::Administrator(Some(master)).encode("as a master");
+        let steps =
+            Vec::from_iter(self.master.as_deref().map(|it| TraceStep::new("login", by(it))));
+        TraceEvent { client: Some(client), steps, ..TraceEvent::new(id) }
     }
 }
 

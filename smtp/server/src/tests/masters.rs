@@ -40,6 +40,20 @@ async fn only_a_listed_master_submits_as_a_user() {
 }
 
 #[tokio::test]
+async fn trace_names_the_master() {
+    let mut rig = rig(true).await;
+    let mut clients = [log_in(&rig, "235").await.remove(0), user(&rig).await];
+    for (client, to) in clients.iter_mut().zip(["x@far.test", "y@far.test"]) {
+        send(client, &[to], to).await;
+        client.talk("S: 250").await;
+    }
+    let by_master = format!("by administrator {MASTER}, as a master");
+    assert!(rig.steps("x@far.test").await[0].contains(&by_master));
+    let own = rig.steps("y@far.test").await.concat();
+    assert!(own.contains("accepted") && !own.contains("as a master"), "{own}");
+}
+
+#[tokio::test]
 async fn master_has_the_users_senders_hold_and_limits() {
     let rig = rig(true).await;
     let id = account(&rig, USER).await;

@@ -176,7 +176,8 @@ impl Rig {
         login: LoginConfig,
         adjust: impl FnOnce(&mut SmtpServerSettings),
     ) -> Rig {
-        let parts = Parts { login, outgoing: Some(Box::new(|_| {})), ..Parts::default() };
+        let parts =
+            Parts { login, outgoing: Some(Box::new(|_| {})), is_traced: true, ..Parts::default() };
         Rig::build(adjust, parts).await
     }
 
