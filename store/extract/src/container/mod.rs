@@ -78,8 +78,8 @@ impl Member<'_> {
         self.fill(&mut bytes, if is_document { DOCUMENT_BYTES_MAX } else { TEXT_BYTES_MAX })?;
         match self.kind {
             MemberKind::File { .. } if is_document => format::read_into(bytes, output),
-            MemberKind::File { name, .. } => text_file::read(&name, &bytes, output),
-            MemberKind::Html => text_file::read("body.html", &bytes, output),
+            MemberKind::File { name, .. } => text_file::read(&name, &bytes, code_page, output),
+            MemberKind::Html => text_file::read("body.html", &bytes, None, output),
             MemberKind::Text { is_wide } => property::read_text(&bytes, is_wide, code_page, output),
             MemberKind::CompressedRtf => property::read_rtf(&bytes, output),
         }

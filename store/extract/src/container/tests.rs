@@ -133,12 +133,15 @@ fn winmail_gives_subject_bodies_and_attachments() {
         (0x0006_9007, &numbers(&[1251, 0])),
         (0x0001_8004, b"\xc4\xe0\0"),
         (0x0006_9003, &bodies),
+        (0x0006_800f, b"\xcd\xe5\xf2"),
+        (0x0006_800f, "Übung".as_bytes()),
         (0x0006_800f, &fixture("letter.docx")),
         (0x0006_9005, &property_list(&[(0x3707_001f, &wide("Long name.docx\0"))])),
         (0x0006_9005, &property_list(&[(0x3701_000d, &attached)])),
     ]);
     let present = ["Да", "rich Grüße", "bold", "Donaudampf", "Long name.docx", "forwarded"];
     assert_text(&file, &present, &["<b>"]);
+    assert_text(&file, &["Нет", "Übung"], &[]);
 }
 
 #[test]
