@@ -120,7 +120,7 @@ impl MessageScan<'_> {
             }
             other => other,
         };
-        Verdict { at: candidate.at, is_match, headers: Some((stored.prefix, detail.envelope)) }
+        Verdict { at: candidate.at, is_match, envelope: Some(detail.envelope) }
     }
 
     async fn search(

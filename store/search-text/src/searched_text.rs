@@ -133,7 +133,8 @@ impl SearchedText {
         text
     }
 
-    fn add_header(&mut self, header: &[u8]) {
+    /// Adds the searched fields of a header, such as a `From` that was added at delivery.
+    pub fn add_header(&mut self, header: &[u8]) {
         for line in parse_header_fields(header) {
             match HEADER_FIELDS.iter().find(|(name, _)| line.has_name(name)) {
                 Some((_, Field::Subject)) => {
