@@ -21,7 +21,7 @@ impl Attempt<'_> {
             Ok(DeliveryOutcome::Delivered(_)) => {
                 for failure in plan.iter().flat_map(|plan| &plan.failures) {
                     let (script, error) = (&failure.script, &failure.error);
-                    note_for("sieve", owner, format_args!("{script} failed: {error}"));
+                    note_for("sieve", owner, format_args!("error in {script}: {error}"));
                 }
                 if let Some(actions) = plan.and_then(Plan::summary) {
                     note_for("sieve", owner, actions);

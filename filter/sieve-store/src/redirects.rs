@@ -179,6 +179,22 @@ impl SieveStore {
     }
 }
 
+/// Turns each line that has an error, and is nothing but a `redirect`, into `keep` and a comment.
+pub(crate) fn without_invalid_redirects(text: &[u8], errors: &[Diagnostic]) -> Vec<u8> {
+    let mut mended = Vec::with_capacity(text.len());
+    for (line, number) in text.split_inclusive(|byte| *byte == b'\n').zip(1..) {
+        let target = line.trim_ascii().strip_prefix(b"redirect \"");
+        let target = target.and_then(|rest| rest.strip_suffix(b"\";"));
+        if target.is_some_and(|target| !target.contains(&b'"'))
+            && errors.iter().any(|error| error.line == number)
+        {
+            mended.extend_from_slice(b"keep; # invalid: ");
+        }
+        mended.extend_from_slice(line);
+    }
+    mended
+}
+
 /// Line and target of each `redirect` without variables.
 fn targets(script: &Script) -> impl Iterator<Item = (u32, Address)> {
     let redirects = script.redirects().iter();

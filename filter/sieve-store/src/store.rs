@@ -19,7 +19,8 @@ use tokio::sync::Semaphore;
 
 use crate::{
     AccountSieve, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, SieveChanged, SieveError,
-    SieveSnapshot, check_script_name, redirects::Refuse,
+    SieveSnapshot, check_script_name,
+    redirects::{Refuse, without_invalid_redirects},
 };
 
 /// Maximum concurrent compilations, so that uploads of large scripts cannot occupy all cores.
@@ -191,14 +192,23 @@ impl SieveStore {
 
     /// Like [`SieveStore::put`], for a client that saves a script by deleting and uploading it, as
     /// SOGo does. A refusal would leave the user without filters, so a `redirect` that the site
-    /// forbids is only a warning. Delivery does not carry it out.
+    /// forbids is only a warning. Delivery does not carry it out. SOGo also lets users type anything
+    /// as a target, so an invalid `redirect` on a line of its own is stored as `keep`.
     pub async fn put_after_delete(
         &self,
         account: AccountId,
         name: &str,
         text: &[u8],
     ) -> Result<SavedScript, SieveError> {
-        self.store(account, name, text, Refuse::Nothing, None).await
+        self.check_size(text.len() as u64)?;
+        let errors = match self.compile_unrestricted(text).await {
+            Err(SieveError::InvalidScript(errors)) => errors.0,
+            _ => Vec::new(),
+        };
+        let text = without_invalid_redirects(text, &errors);
+        let mut saved = self.store(account, name, &text, Refuse::Nothing, None).await?;
+        saved.warnings.splice(0..0, errors);
+        Ok(saved)
     }
 
     /// Like [`SieveStore::put`], but fails with [`SieveError::AlreadyExists`] instead of replacing.

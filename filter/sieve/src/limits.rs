@@ -4,7 +4,7 @@
 /// together with the scripts that it includes. Exceeding one is a runtime error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum actions; 32 by default.
+    /// Maximum actions other than `redirect`; 32 by default.
     pub actions_max: usize,
     /// Maximum `notify` actions; 4 by default.
     pub notifications_max: usize,
@@ -17,6 +17,10 @@ impl Default for Limits {
         Self { actions_max: 32, notifications_max: 4, steps_max: 500_000_000 }
     }
 }
+
+/// Maximum `redirect` actions (Mailrook-specific). The caller applies the site's lower limit, and can
+/// skip the excess without failing the script.
+pub const REDIRECTS_MAX: usize = 256;
 
 /// Default maximum size of a script.
 pub const SCRIPT_BYTES_MAX: usize = 1 << 20;

@@ -287,6 +287,24 @@ async fn a_forbidden_redirect_only_warns_after_the_script_was_deleted() {
 }
 
 #[tokio::test]
+async fn an_invalid_redirect_becomes_keep_after_the_script_was_deleted() {
+    let server = Server::new().await;
+    let conversation = r#"C: DELETESCRIPT "sogo"
+        S: NO (NONEXISTENT) ...
+        C: PUTSCRIPT "sogo" "redirect \"nobody\"; discard;"
+        S: NO "line 1: invalid address ...
+        C: DELETESCRIPT "sogo"
+        S: NO (NONEXISTENT) ...
+        C: PUTSCRIPT "sogo" "redirect \"nobody\";"
+        S: OK (WARNINGS) "line 1: invalid address ...
+        C: GETSCRIPT "sogo"
+        S: {35}
+        S: keep; # invalid: redirect "nobody";
+        S: OK ..."#;
+    server.logged_in().await.play(conversation).await;
+}
+
+#[tokio::test]
 async fn limits_have_their_response_codes() {
     let server = Server::new().await;
     let mut client = server.logged_in().await;

@@ -244,7 +244,7 @@ async fn forwarding_and_script_share_the_limit_of_redirects() {
 
 #[tokio::test]
 async fn redirect_beyond_the_limit_spares_the_other_actions() {
-    let targets = [1, 2, 3, 4, 5].map(|number| format!("{number}@remote.test"));
+    let targets = std::array::from_fn::<_, 35, _>(|number| format!("{number}@remote.test"));
     let redirects = targets.each_ref().map(|target| format!(r#"redirect "{target}";"#)).concat();
     let script = format!(r#"{redirects} fileinto "Archive";"#);
     for is_users in [true, false] {

@@ -6,6 +6,7 @@ use crate::address::parse_outgoing;
 use crate::budget::Fallible;
 use crate::bytes::{lossy, quoted};
 use crate::flags::{self, parse_special_use};
+use crate::limits::REDIRECTS_MAX;
 use crate::program::{ActionCommand, StoreCommand, Text, VacationCommand};
 use crate::{Action, ActionKind, Store, Vacation};
 
@@ -132,13 +133,25 @@ impl Interpreter<'_, '_> {
 
     fn check_limits(&self, kind: &ActionKind) -> Fallible<()> {
         let limits = &self.round.input.limits;
-        if self.actions.len() >= limits.actions_max {
-            return Err(format!("more than {} actions", limits.actions_max));
-        }
-        let is_notify = |kind: &ActionKind| matches!(kind, ActionKind::Notify(_));
-        let notifications = self.actions.iter().filter(|other| is_notify(&other.action.kind));
-        if is_notify(kind) && notifications.count() >= limits.notifications_max {
-            return Err(format!("more than {} 'notify' actions", limits.notifications_max));
+        let count = |is: fn(&ActionKind) -> bool| {
+            self.actions.iter().filter(|other| is(&other.action.kind)).count()
+        };
+        let redirects = count(|kind| matches!(kind, ActionKind::Redirect { .. }));
+        match kind {
+            ActionKind::Redirect { .. } if redirects >= REDIRECTS_MAX => {
+                return Err(format!("more than {REDIRECTS_MAX} 'redirect' actions"));
+            }
+            ActionKind::Redirect { .. } => {}
+            _ if self.actions.len() - redirects >= limits.actions_max => {
+                return Err(format!("more than {} actions", limits.actions_max));
+            }
+            ActionKind::Notify(_)
+                if count(|kind| matches!(kind, ActionKind::Notify(_)))
+                    >= limits.notifications_max =>
+            {
+                return Err(format!("more than {} 'notify' actions", limits.notifications_max));
+            }
+            _ => {}
         }
         Ok(())
     }

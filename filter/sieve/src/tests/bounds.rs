@@ -25,6 +25,7 @@ fn oversized_scripts_are_refused() {
 fn actions_are_limited() {
     for (max, command, cause) in [
         (32, "fileinto \"#\";", "32 actions"),
+        (256, "redirect \"#@b.c\";", "256 'redirect'"),
         (4, "notify \"mailto:#@b.c\";", "4 'notify'"),
         (255, "addheader \"A\" \"#\";", "255 header fields"),
     ] {

@@ -78,7 +78,7 @@ pub(crate) async fn set(
     let context = Arc::clone(&session.context);
     match grantable {
         _ if update == RightsUpdate::Remove || rights.is_empty() => {}
-        None => return Err(administrator_only().into()),
+        None => return Err(administrator_only(session)),
         Some(Grantable::Users(audience)) => {
             let tables = context.shared_tables().ok_or_else(sharing_unavailable)?;
             if !SharingOwners::record_owner(tables, &audience, target.owner).await? {
@@ -295,7 +295,7 @@ async fn resolve_identifier(
         None => None,
     };
     match (account.map(AclGrantee::Account).or(group), always, grantable) {
-        (None, None, None) if group_name.is_some() && !is_open => Err(administrator_only().into()),
+        (None, None, None) if group_name.is_some() && !is_open => Err(administrator_only(session)),
         (None, None, None) => Err(no_such_user().into()),
         (grantee, always, grantable) => {
             Ok(AclIdentifier::Other { grantee, always: always.unwrap_or_default(), grantable })
@@ -330,9 +330,14 @@ async fn open_domain(
     Ok(owner.map(|owner| owner.address.domain).filter(|domain| *domain == user.address.domain))
 }
 
-fn administrator_only() -> TaggedResponse {
-    TaggedResponse::no("only the administrator can share a mailbox with a group or with all users")
-        .with_code(ImapResponseCode::NoPerm)
+fn administrator_only(session: &ImapSession) -> CommandError {
+    let whom = match session.context.reloaded.lock().share_with_groups {
+        true => "a group, or all users, of another domain",
+        false => "a group or with all users",
+    };
+    let reply =
+        TaggedResponse::no(format!("only the administrator can share a mailbox with {whom}"));
+    reply.with_code(ImapResponseCode::NoPerm).into()
 }
 
 fn no_such_user() -> TaggedResponse {

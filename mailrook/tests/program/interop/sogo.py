@@ -57,7 +57,7 @@ class Sogo(unittest.TestCase):
         }
         defaults = {
             "SOGoSieveFilters": [rule],
-            "Forward": {"enabled": 1, "forwardAddress": [HOME, ERIN], "keepCopy": 1},
+            "Forward": {"enabled": 1, "forwardAddress": [HOME, "a typo", ERIN], "keepCopy": 1},
             "Vacation": {
                 "enabled": 1,
                 "autoReplyText": vacation,
