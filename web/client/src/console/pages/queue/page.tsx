@@ -43,13 +43,14 @@ const DESTINATION_COLUMNS: Column<DestinationBacklog>[] = [
   { title: "Last response", value: (row) => row.last },
 ];
 
-const SENDER_COLUMNS: Column<SenderBacklog>[] = [
+export const SENDER_COLUMNS: Column<SenderBacklog>[] = [
   linkColumn("Sender", (row) => row.sender ?? "<>", jobsBy("from")),
   accountColumn((row) => row.user),
   countColumn("Jobs", (row) => row.jobs),
   countColumn("Recipients", (row) => row.recipients),
   countColumn("Held", (row) => row.held),
-  countColumn("Oldest", (row) => row.oldest_age_ms, formatAge),
+  // The server gives scheduled mail the age 0.
+  countColumn("Oldest", (row) => row.oldest_age_ms || null, formatAge),
 ];
 
 const JOB_COLUMNS: Column<QueuedJobInfo>[] = [
