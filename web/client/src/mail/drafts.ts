@@ -4,6 +4,7 @@ import { formatAddress, isRecipient, isSameAddress, withoutDuplicates } from "./
 import { mentionsAttachment } from "./attachment-phrases.ts";
 import { fileName } from "./file-names.ts";
 import { toFlowed } from "./flowed-writer.ts";
+import { isForwardSubject, prefixedSubject } from "./subject-prefixes.ts";
 
 export interface Attachment {
   blobId: Id;
@@ -133,12 +134,6 @@ export function identityFor(email: Email, identities: Identity[], isInSent: bool
   return author ?? team ?? among([...(email.to ?? []), ...(email.cc ?? []), ...(email.bcc ?? [])]) ?? identities[0];
 }
 
-/** Subject with a single prefix, however many the conversation has accumulated. */
-export function prefixedSubject(prefix: string, subject: string | null): string {
-  const bare = (subject ?? "").replace(/^((re|aw|fwd?|wg|sv|antw)(\[\d+\])?\s*:\s*)+/i, "").trim();
-  return `${prefix}: ${bare}`;
-}
-
 /** The editor's text, followed by the folded quotation. */
 export function withQuote(own: SentText, { quote }: Draft): SentText {
   if (!quote) return own;
@@ -170,10 +165,7 @@ export function replyTo(email: Email, toAll: boolean, identities: Identity[], is
     to: withoutDuplicates(to),
     cc: toAll ? withoutDuplicates(withoutOwn, to) : [],
     // Shows that this goes to the recipients of the user's forward, not to the original's author.
-    subject: prefixedSubject(
-      isOwn && /^(re: )?(fwd?|wg):/i.test(email.subject ?? "") ? "Re: Fwd" : "Re",
-      email.subject,
-    ),
+    subject: prefixedSubject(isOwn && isForwardSubject(email.subject) ? "Re: Fwd" : "Re", email.subject),
     pendingQuote: "reply",
     inReplyTo: email.messageId,
     references: [...(email.references ?? []), ...(email.messageId ?? [])],

@@ -8,8 +8,6 @@ const QUOTES = "blockquote[type=cite], .gmail_quote, .yahoo_quoted, .protonmail_
 /** Containers of an attribution line and a `blockquote`. They can also contain inline replies and forwarded text. */
 const WRAPPERS = "div.gmail_quote, div.protonmail_quote";
 
-const REPLY_PREFIX = /^\s*(\[[^\]]*\]\s*)*(re|aw|sv|antw|odp|res|rif|r|ynt|回复|答复|回覆)(\[\d+\])?\s*[:：]/i;
-
 /** Outlook's header block: on the web and phones, on Windows, and on the Mac. */
 const OUTLOOK_HEADER = "[id$=divRplyFwdMsg], div[style*='border-top:solid #E1E1E1' i], div[style*='#B5C4DF' i]";
 
@@ -20,11 +18,6 @@ const HEADING_CHARS = 60;
 
 const ATTRIBUTION_CHARS_MAX = 300;
 const SIGNATURE_CHARS_MAX = 400;
-
-/** Mail clients mark up replies and forwards alike, and give both an In-Reply-To. Only the subject differs. */
-export function isReplySubject(subject: string | null): boolean {
-  return REPLY_PREFIX.test(subject ?? "");
-}
 
 /** Content of `parent` before and after `node`. */
 function around(parent: Node, node: Node): [before: Range, after: Range] {

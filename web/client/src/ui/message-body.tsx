@@ -8,8 +8,8 @@ import { imagesByCid, loadImages, mentionedCids } from "../mail/embedded-images.
 import { fileName } from "../mail/file-names.ts";
 import { layOut, partKey, type Segment } from "../mail/message-parts.ts";
 import { needsFixedWidth } from "../mail/plain-text.ts";
-import { isReplySubject } from "../mail/quote-folding.ts";
 import { type RemoteImages, type SanitizedHtml, shownCids } from "../mail/sanitized-html.ts";
+import { isReply } from "../mail/subject-prefixes.ts";
 import { AttachedMatches, AttachmentExcerpts } from "../search/matches.tsx";
 import { t } from "../texts/index.ts";
 import { Attachments } from "./attachments.tsx";
@@ -88,7 +88,7 @@ function Content({ email, notes, sender, isFixedWidth, depth = 0 }: ContentProps
   const remoteImages = useMemo(() => mergeRemoteImages(frames.value.values()), [frames.value]);
   const isTruncated = Object.values(email.bodyValues).some((value) => value.isTruncated);
   const isPgp = useMemo(() => isPgpEncrypted(email), [email.id]);
-  const mayFold = isReplySubject(email.subject);
+  const mayFold = isReply(email);
   const show = (segment: Segment) => {
     const key = partKey(segment.part);
     if (segment.kind === "image") {

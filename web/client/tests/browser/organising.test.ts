@@ -6,6 +6,7 @@ import type { AddressInfo } from "node:net";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import type { Email, Id, Identity, Mailbox, SetResponse } from "../../src/jmap/types.ts";
+import type { LabelDefinition } from "../../src/mail/labels.ts";
 import { generateScript, type Rule } from "../../src/mail/rule-script.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
@@ -335,6 +336,34 @@ test("a rule's label is renamed without changing mail, and deleted with what use
   assert.deepEqual(await page.locator(".side-labels a").allTextContents(), ["tax"]);
   await button("Rules & out of office").click();
   assert.equal(await page.getByLabel(`Enable ${ben.user}`).isChecked(), false);
+});
+
+test("another program's encoded label is renamed, and its reply without a prefix is folded", { skip }, async () => {
+  const value = "Gern.\n\nVon: Anna\nGesendet: Montag\nAn: Ben\nBetreff: Angebot\n\nEins\nZwei\nDrei\n";
+  await create("Email", {
+    mailboxIds: inRole("archive"),
+    subject: "Angebot",
+    inReplyTo: ["offer@a.example"],
+    keywords: { "B&APw-ro": true },
+    textBody: [{ partId: "1" }],
+    bodyValues: { 1: { value } },
+  });
+  await page.goto(new URL(page.url()).origin);
+  await link("b&apw-ro").click();
+  await expectRow(1, "Gern");
+  await button("More").click();
+  await button("Edit label").click();
+  await page.getByLabel("Name").fill("Büro");
+  await button("Save").click();
+  const stored = async () =>
+    (await cluster.call<{ list: LabelDefinition[] }>(anna, "Label/get", { ids: null })).list.map(
+      ({ keyword, name }) => `${keyword} ${name}`,
+    );
+  await expectSoon(stored, ["b&apw-ro Büro"]);
+  await page.reload();
+  await link("Büro").click();
+  await row(1).getByText("Gern").click();
+  await page.locator(".quote-fold").waitFor();
 });
 
 test("only authenticated people outside Junk are suggested, last and without their names", { skip }, async () => {

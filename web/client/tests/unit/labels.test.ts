@@ -33,6 +33,18 @@ test("a search finds a renamed label by both names", () => {
   assert.equal(replaceLabel("hr -label:hr label:(x OR HR) keyword:HR", "hr", "L"), "hr -L label:(x OR L) L");
 });
 
+test("a keyword in modified UTF-7 stays encoded until its label is renamed", (context) => {
+  const [keyword, before] = ["b&apw-ro", definitions.value];
+  context.after(() => (definitions.value = before));
+  // In lower case, "Büro" (B&APw-ro) and "Bʜro" (B&Apw-ro) are the same keyword.
+  assert.equal(labelName(keyword), keyword);
+  assert.ok(isLabelQuery(labelTerm(keyword), keyword));
+  definitions.value = [{ keyword, name: "Büro", color: "none" }];
+  assert.equal(keywordFor("büro", [keyword]), keyword);
+  assert.equal(labelTerm(keyword), 'label:"Büro"');
+  assert.deepEqual(new Query(labelTerm(keyword), []).filter, { hasKeyword: keyword });
+});
+
 test("a rule adds a label, and loses only that action when the label is deleted", () => {
   const label: Action = { type: "label", keyword: "hr" };
   const rule: Rule = {
