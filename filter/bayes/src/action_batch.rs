@@ -8,14 +8,15 @@ use std::{
 
 use futures::future::try_join_all;
 use mailrook_store_api::StoreError;
+use mailrook_supervisor::record_result;
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 
 use crate::{
     TrainingVerdict, VerdictSource,
     action_queue::{ActionKind, QueuedAction},
     dispatch::{RETRY_DELAYS, RecordedVerdict, retry},
-    mailbox_role::{MailboxRoles, read_roles},
-    reuploads,
+    mailbox_role::{MailboxRole, MailboxRoles, read_roles},
+    reuploads::{self, JunkIndex},
     stored_message::{Location, StoredMessage, find_messages},
     trainer::TrainerState,
     user_action::Intent,
@@ -66,6 +67,10 @@ impl ActionBatch<'_> {
     pub(crate) async fn apply(&self) -> Result<(), StoreError> {
         let (model, account) = (&self.state.model, self.account);
         let plan = retry(RETRY_DELAYS, || self.plan()).await?;
+        // A report by APPEND affects its sender only if the scan has seen that sender's mail.
+        if plan.rounds.iter().flatten().any(|(message, _)| message.is_upload()) {
+            record_result("junk-training", self.state.scan_inbox(account, &[]).await);
+        }
         for round in &plan.rounds {
             let verdicts = retry(RETRY_DELAYS, || self.read(round)).await?;
             let samples = Vec::from_iter(verdicts.iter().map(TrainingVerdict::to_sample));
@@ -73,7 +78,10 @@ impl ActionBatch<'_> {
             retry(RETRY_DELAYS, || model.learn_from_user(account, &samples)).await?;
         }
         // The next scan makes up for a failed one.
-        let scanned = self.state.scan_inbox(account, &self.actions).await;
+        let scanned = match self.actions.iter().all(|one| one.kind == ActionKind::Appended) {
+            true => Ok(()),
+            false => self.state.scan_inbox(account, &self.actions).await,
+        };
         retry(RETRY_DELAYS, || self.state.kept_mail.add(account, &plan.kept)).await.and(scanned)
     }
 
@@ -134,7 +142,7 @@ impl ActionBatch<'_> {
     async fn intents(
         &self,
         roles: &MailboxRoles,
-    ) -> Result<(Vec<(Intent, Location)>, Vec<Location>), StoreError> {
+    ) -> Result<(Vec<(Intent, Location)>, Arc<JunkIndex>), StoreError> {
         let mut intents = Vec::new();
         for action in &self.actions {
             let intent = action.kind.intent(action.location.0, roles);
@@ -145,12 +153,15 @@ impl ActionBatch<'_> {
             intents.retain(|(intent, _)| *intent != Intent::Keep);
         }
         let has_uploads = intents.iter().any(|(intent, _)| *intent == Intent::Reupload);
+        let folders = roles.iter().filter(|(_, role)| **role == MailboxRole::Junk);
+        let folders = Arc::<[_]>::from_iter(folders.map(|(id, _)| *id));
+        self.state.junk_folders.insert(self.account, Arc::clone(&folders));
         let in_junk = match has_uploads {
-            true => reuploads::newest_in_junk(&*self.state.store, self.account, roles).await?,
-            false => Vec::new(),
+            true => reuploads::index_junk(self.state, self.account, &folders).await?,
+            false => Arc::default(),
         };
         let may_skip_uploads = has_uploads
-            && in_junk.is_empty()
+            && in_junk.delivered.is_empty()
             && intents
                 .iter()
                 .all(|(intent, _)| !matches!(intent, Intent::Report | Intent::Discard));
@@ -162,20 +173,20 @@ impl ActionBatch<'_> {
         Ok((intents, in_junk))
     }
 
-    /// Turns uploads into rescues if their originals are in Junk, or have just been deleted there.
+    /// Turns an upload or a deletion in Junk into a rescue if the other step has just happened.
     async fn find_moves_from_junk(
         &self,
         found: &mut [(Intent, Location, StoredMessage)],
-        in_junk: &[Location],
+        in_junk: &JunkIndex,
     ) -> Result<(), StoreError> {
         let (tables, account) = (&*self.state.model.shared, self.account);
         let discarded = found.iter().filter(|(intent, ..)| *intent == Intent::Discard);
         let discarded = Vec::from_iter(discarded.map(|(_, _, message)| message));
         reuploads::remember_discarded(tables, account, discarded).await?;
-        let in_junk = find_messages(&*self.state.store, account, in_junk).await?;
-        for (intent, _, upload) in found {
-            if *intent == Intent::Reupload
-                && reuploads::match_junk(tables, account, &in_junk, upload).await?
+        for (intent, _, message) in found {
+            let step = if message.is_upload() { Intent::Reupload } else { Intent::Discard };
+            if *intent == step
+                && reuploads::completes_move(tables, account, in_junk, message).await?
             {
                 *intent = Intent::Rescue;
             }

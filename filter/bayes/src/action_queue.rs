@@ -94,12 +94,8 @@ impl ActionKind {
         use MailboxRole::{Junk, Ordinary};
         let role = |id: MailboxId| roles.and_then(|roles| roles.get(&id).copied());
         match self {
-            ActionKind::Marked(Intent::Keep) => Urgency::Routine,
+            ActionKind::Marked(Intent::Keep) | ActionKind::Deleted => Urgency::Routine,
             ActionKind::Marked(_) => Urgency::Urgent,
-            ActionKind::Deleted => match role(mailbox) {
-                Some(Junk) | None => Urgency::Urgent,
-                Some(_) => Urgency::Routine,
-            },
             ActionKind::Appended => match role(mailbox) {
                 Some(Junk) => Urgency::Urgent,
                 Some(Ordinary) | None => Urgency::Upload,
@@ -215,6 +211,19 @@ impl ActionQueue {
             .skip_while(|action| !is_urgent(action))
             .filter(|action| is_urgent(action) || matches!(action.kind, ActionKind::Copied { .. }))
             .any(|action| mailbox.is_none_or(|id| id == action.location.0))
+    }
+
+    /// Lets expunges pass the actions being applied, except those that still need their messages.
+    pub(crate) fn narrow_taken(
+        &mut self,
+        account: AccountId,
+        needs_message: impl Fn(&QueuedAction) -> bool,
+    ) {
+        for action in self.taken.get_mut(&account).into_iter().flatten() {
+            if !needs_message(action) {
+                action.urgency = Urgency::Routine;
+            }
+        }
     }
 
     pub(crate) fn end_turn(&mut self, account: AccountId) {

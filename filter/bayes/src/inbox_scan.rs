@@ -10,9 +10,11 @@ use mailrook_store_api::{StoreError, shard::MailboxRef};
 use mailrook_types::{AccountId, MailboxName, TrainingLabel, Uid};
 
 use crate::{
+    TrainingSample,
     action_queue::{ActionKind, QueuedAction},
     kept_mail::sample,
     rows::expiry,
+    sender_ham::SenderKey,
     stored_message::{Location, StoredMessage, find_messages, is_automatic_reply},
     trainer::TrainerState,
     user_action::Intent,
@@ -25,11 +27,11 @@ const CURSORS: Table<Location> =
 /// Time without a scan after which an account is no longer a reader: longer than a holiday.
 const READER_RETENTION: Duration = Duration::from_secs(60 * 24 * 3600);
 
-/// Newest UIDs that a scan covers: a busy user's mail of a week.
+/// Newest UIDs that are scanned: a busy user's mail of a week.
 const SCANNED_UIDS_MAX: u32 = 500;
 
-/// Messages that are trained together.
-const MESSAGES_PER_ROUND: usize = 50;
+/// UIDs per scan, which holds up a worker. The account's next action continues it.
+const UIDS_PER_SCAN_MAX: u32 = 100;
 
 /// Last known state of an account's scans.
 #[derive(Clone, Copy, Debug)]
@@ -53,13 +55,13 @@ impl ScanProgress {
 
 impl TrainerState {
     /// Counts the new mail in an account's INBOX, and the mail that `actions` moved out of it.
+    /// Their verdicts must have been applied, because expunges no longer wait for them.
     pub(crate) async fn scan_inbox(
         &self,
         account: AccountId,
         actions: &[QueuedAction],
     ) -> Result<(), StoreError> {
-        let is_upload = |action: &QueuedAction| action.kind == ActionKind::Appended;
-        if self.model.sender_identifier.get().is_none() || actions.iter().all(is_upload) {
+        if self.model.sender_identifier.get().is_none() {
             return Ok(());
         }
         let (tables, key) = (&*self.model.shared, account.0.to_be_bytes());
@@ -74,21 +76,40 @@ impl TrainerState {
             self.scans.insert(account, ScanProgress::Before((inbox.id, Uid::MAX)));
             return Ok(());
         }
-        let end = (inbox.id, inbox.uid_next);
+        let next = inbox.uid_next.get();
         // A restore can replace the INBOX.
-        let first = cursor.filter(|at| at.0 == end.0 && at.1 <= end.1).map_or(0, |at| at.1.get());
-        let uids = first.max(end.1.get().saturating_sub(SCANNED_UIDS_MAX))..end.1.get();
-        let mut locations = Vec::from_iter(uids.filter_map(Uid::new).map(|uid| (inbox.id, uid)));
-        let moved = actions.iter().filter(|action| {
-            matches!(action.kind, ActionKind::Copied { from, is_bulk: false } if from.0 == inbox.id)
-        });
-        locations.extend(moved.map(|action| action.location));
-        let mut found = Vec::from_iter(find_messages(&*self.store, account, &locations).await?);
-        found.retain(|(_, message)| message.has_results() && !message.is_flagged_as_spam());
-        found.sort_unstable_by_key(|(location, _)| *location);
-        for round in found.chunks(MESSAGES_PER_ROUND) {
-            self.count_arrivals(account, round).await?;
+        let first = cursor.filter(|at| at.0 == inbox.id && at.1.get() <= next);
+        let first = first.map_or(1, |at| at.1.get()).max(next.saturating_sub(SCANNED_UIDS_MAX));
+        let end = next.min(first.saturating_add(UIDS_PER_SCAN_MAX));
+        let is_new = |action: &QueuedAction| {
+            action.origin().0 == inbox.id && action.origin().1.get() >= first
+        };
+        let release = |needs_message: &dyn Fn(&QueuedAction) -> bool| {
+            if !actions.is_empty() {
+                self.queue.lock().narrow_taken(account, needs_message);
+                self.turn_ended.notify_waiters();
+            }
+        };
+        release(&is_new);
+        let present = Vec::from_iter((first..end).filter_map(Uid::new).map(|uid| (inbox.id, uid)));
+        let mut found = find_messages(&*self.store, account, &present).await?;
+        // Later moves too, whose messages the cursor is about to pass.
+        let later = Vec::from_iter(
+            self.queue.lock().actions(account).take(actions.len() + present.len()).copied(),
+        );
+        let moves =
+            actions.iter().chain(&later).filter(|one| one.origin() != one.location && is_new(one));
+        let moved = Vec::from_iter(moves.map(|action| action.location));
+        found.extend(find_messages(&*self.store, account, &moved).await?);
+        let mut found = Vec::from_iter(found.into_values());
+        found.retain(|message| message.has_results() && !message.is_flagged_as_spam());
+        if !found.is_empty() {
+            let arrivals = self.read_arrivals(account, &found).await?;
+            release(&|_| false);
+            let added = self.model.add_arrivals(account, arrivals).await?;
+            self.kept_mail.charge_daily_room(account, added as i64).await?;
         }
+        let end = (inbox.id, Uid::new(end).unwrap_or(inbox.uid_next));
         if cursor != Some(end) {
             let put = CURSORS.put(&key, &end, expiry(READER_RETENTION));
             Change::apply_all(tables, vec![put]).await?;
@@ -97,26 +118,25 @@ impl TrainerState {
         Ok(())
     }
 
-    async fn count_arrivals(
+    async fn read_arrivals(
         &self,
         account: AccountId,
-        messages: &[(Location, StoredMessage)],
-    ) -> Result<(), StoreError> {
+        messages: &[StoredMessage],
+    ) -> Result<Vec<(SenderKey, TrainingSample)>, StoreError> {
         let room = usize::try_from(self.kept_mail.daily_room(account).await?).unwrap_or(0);
-        let hashes = Vec::from_iter(messages.iter().map(|(_, message)| message.hash));
+        let hashes = Vec::from_iter(messages.iter().map(|message| message.hash));
         let verdicts = self.model.recorded_verdicts(Some(account), &hashes).await?;
         let unjudged = messages.iter().zip(verdicts).filter(|(_, verdict)| verdict.is_none());
-        let mut arrivals = Vec::new();
-        for ((_, message), _) in unjudged.take(room) {
+        let (mut arrivals, resets) = (Vec::new(), self.model.site_resets().await?);
+        for (message, _) in unjudged.take(room) {
             if let Some((content, tokens)) = message.read(&*self.store, account).await?
                 && !is_automatic_reply(&content)
-                && let Some(sender) = self.model.sender_of(&message.prefix, &content)
+                && let Some(sender) = self.model.sender_of(resets, &message.prefix, &content)
             {
                 arrivals.push((sender, sample(message.hash, tokens, Some(TrainingLabel::Good))));
             }
         }
-        let added = self.model.add_arrivals(account, arrivals).await?;
-        self.kept_mail.charge_daily_room(account, added as i64).await
+        Ok(arrivals)
     }
 }
 

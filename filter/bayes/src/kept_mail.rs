@@ -29,6 +29,7 @@ use crate::{
     dispatch::message_key,
     mailbox_role::{MailboxRole, read_roles},
     rows::expiry,
+    sender_ham::Sender,
     stored_message::{Location, by_mailbox, find_messages, is_automatic_reply},
     user_action::Intent,
 };
@@ -276,6 +277,7 @@ impl KeptMail {
         }
         let locations = Vec::from_iter(candidates.iter().map(|(_, one)| one.location));
         let found = find_messages(&*self.store, account, &locations).await?;
+        let resets = self.model.site_resets().await?;
         let (mut samples, mut private, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         for (message, mut candidate) in candidates {
             // A restore can put another message at the location.
@@ -286,18 +288,25 @@ impl KeptMail {
             let Some((content, tokens)) = stored.read(&*self.store, account).await? else {
                 continue;
             };
-            let sender = self.model.sender_of(&stored.prefix, &content);
-            let reporters = self.model.reporters(sender).await?;
-            if is_automatic_reply(&content) || reporters.contains(&account) {
+            let sender = self.model.sender_of(resets, &stored.prefix, &content);
+            let state = self.model.sender_state(sender).await?;
+            let reports = match &state {
+                Some(Sender::Reported(reports)) => &reports[..],
+                _ => &[],
+            };
+            if is_automatic_reply(&content) || reports.iter().any(|(by, _)| *by == account) {
                 continue;
             }
-            if now < candidate.until {
+            if state == Some(Sender::Established) {
+                // Its mail stays ham if it is deleted.
+                changes.push(cancel_candidate(account, message));
+            } else if now < candidate.until {
                 candidate.learnt = Some(tokens.training_text());
                 changes.push(candidate.put(account, message));
             }
             // A reported sender teaches the site no ham, but this user may want its mail.
             let guess = sample(message, tokens, Some(TrainingLabel::Good));
-            match reporters.is_empty() {
+            match reports.is_empty() {
                 true => samples.push((sender, guess)),
                 false => private.push(guess),
             }

@@ -205,6 +205,13 @@ impl JunkClassifier {
         wants(&self.site) || wants(&own)
     }
 
+    /// Number of times that the site model has been reset.
+    pub(crate) async fn site_resets(&self) -> Result<u32, StoreError> {
+        let mut position = self.site.position.lock().await;
+        self.site.catch_up(&mut position).await?;
+        Ok(position.root.reset_count)
+    }
+
     fn model_copy(&self, account: Option<AccountId>) -> Arc<ModelCopy> {
         match account {
             Some(account) => self.user_copy(account),

@@ -3,28 +3,37 @@
 //! Synchronisers such as mbsync move a message by APPEND and EXPUNGE. The upload has more header
 //! fields, and so another digest, but the same envelope. Either step may come first.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use mailrook_shared_state::{Change, Codec, Table, table_ids};
-use mailrook_store_api::{Mailstore, SharedTables, StoreError};
-use mailrook_types::{AccountId, BlobHash};
+use mailrook_store_api::{SharedTables, StoreError};
+use mailrook_types::{AccountId, BlobHash, MailboxId};
 
 use crate::{
-    mailbox_role::{MailboxRole, MailboxRoles},
     rows::{RETENTION, expiry},
-    stored_message::{Location, StoredMessage},
+    stored_message::{Location, StoredMessage, find_messages},
+    trainer::TrainerState,
 };
 
 /// Digest under which a verdict is recorded, keyed by [`envelope_key`].
 const ORIGINALS: Table<BlobHash> =
     Table::new(table_ids::SPAM_VERDICTS, Codec::VERSIONED).discarding_undecodable();
 
-/// Digest and prefix of a delivered message that was deleted in Junk, keyed by [`discarded_key`].
+/// Digest and prefix of a delivered message that was deleted in Junk, keyed by [`step_key`].
 const DISCARDED: Table<(BlobHash, Vec<u8>)> =
     Table::new(table_ids::SPAM_VERDICTS, Codec::VERSIONED).discarding_undecodable();
 
-/// Time for which a deletion in Junk waits for its upload, which an interruption may delay.
-const DISCARDED_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// Marks a message in Junk of which a copy was uploaded, keyed by [`step_key`].
+const COPIED: Table<bool> =
+    Table::new(table_ids::SPAM_VERDICTS, Codec::VERSIONED).discarding_undecodable();
+
+/// Time for which one step of a move waits for the other: a long synchronisation. Emptying Junk
+/// after a backup is no move.
+const STEP_RETENTION: Duration = Duration::from_secs(3600);
 
 /// Newest messages of a Junk folder with which uploads are compared.
 const JUNK_COMPARED_MAX: usize = 500;
@@ -33,6 +42,14 @@ const JUNK_COMPARED_MAX: usize = 500;
 /// examined only if Junk holds mail.
 const REPORTERS: Table<bool> =
     Table::new(table_ids::SPAM_VERDICTS, Codec::VERSIONED).discarding_undecodable();
+
+/// Newest messages in an account's Junk folders.
+#[derive(Default)]
+pub(crate) struct JunkIndex {
+    locations: Vec<Location>,
+    /// Envelopes of those that were delivered.
+    pub(crate) delivered: HashSet<BlobHash>,
+}
 
 pub(crate) async fn has_verdicts(
     tables: &dyn SharedTables,
@@ -94,18 +111,27 @@ pub(crate) async fn remember(
     Change::apply_all(tables, puts).await.map(drop)
 }
 
-/// Lists the newest messages of an account's Junk folders.
-pub(crate) async fn newest_in_junk(
-    store: &dyn Mailstore,
+/// Indexes an account's Junk folders, unless they are unchanged.
+pub(crate) async fn index_junk(
+    state: &TrainerState,
     account: AccountId,
-    roles: &MailboxRoles,
-) -> Result<Vec<Location>, StoreError> {
+    folders: &[MailboxId],
+) -> Result<Arc<JunkIndex>, StoreError> {
     let mut locations = Vec::new();
-    for (&mailbox, _) in roles.iter().filter(|(_, role)| **role == MailboxRole::Junk) {
-        let uids = store.uids(account, mailbox).await?.unwrap_or_default();
+    for &mailbox in folders {
+        let uids = state.store.uids(account, mailbox).await?.unwrap_or_default();
         locations.extend(uids.iter().rev().take(JUNK_COMPARED_MAX).map(|uid| (mailbox, uid)));
     }
-    Ok(locations)
+    locations.sort_unstable();
+    if let Some(known) = state.junk_indexes.get(&account).filter(|it| it.locations == locations) {
+        return Ok(known);
+    }
+    let mut found = find_messages(&*state.store, account, &locations).await?;
+    found.retain(|_, message| !message.is_upload());
+    let delivered = found.values().filter_map(|message| message.envelope).collect();
+    let index = Arc::new(JunkIndex { locations, delivered });
+    state.junk_indexes.insert(account, Arc::clone(&index));
+    Ok(index)
 }
 
 /// Records delivered messages that are about to be expunged from Junk.
@@ -118,8 +144,8 @@ pub(crate) async fn remember_discarded(
     for message in messages {
         if let Some(envelope) = message.envelope.filter(|_| !message.is_upload()) {
             let (key, row) =
-                (discarded_key(account, envelope), (message.hash, message.prefix.clone()));
-            puts.push(DISCARDED.put(&key, &row, expiry(DISCARDED_RETENTION)));
+                (step_key(account, envelope, b'd'), (message.hash, message.prefix.clone()));
+            puts.push(DISCARDED.put(&key, &row, expiry(STEP_RETENTION)));
         }
     }
     if puts.is_empty() {
@@ -129,27 +155,31 @@ pub(crate) async fn remember_discarded(
     Change::apply_all(tables, puts).await.map(drop)
 }
 
-/// Gives an upload the digest and prefix of its delivered original in Junk. Returns false if it has
-/// none.
-pub(crate) async fn match_junk(
+/// True if an upload, or a deletion in Junk, completes a move out of Junk. An upload then gets the
+/// digest and prefix of its original.
+pub(crate) async fn completes_move(
     tables: &dyn SharedTables,
     account: AccountId,
-    in_junk: &HashMap<Location, StoredMessage>,
-    upload: &mut StoredMessage,
+    in_junk: &JunkIndex,
+    message: &mut StoredMessage,
 ) -> Result<bool, StoreError> {
-    let Some(envelope) = upload.envelope else { return Ok(false) };
-    let present = in_junk.values().find(|one| one.envelope == upload.envelope && !one.is_upload());
-    let original = match present {
-        Some(present) => Some((present.hash, present.prefix.clone())),
-        None => DISCARDED.get(tables, &discarded_key(account, envelope)).await?,
-    };
-    let Some(original) = original else { return Ok(false) };
-    (upload.hash, upload.prefix) = original;
-    Ok(true)
+    let Some(envelope) = message.envelope else { return Ok(false) };
+    let [discarded, copied] = [b'd', b'c'].map(|step| step_key(account, envelope, step));
+    if !message.is_upload() {
+        return Ok(COPIED.get(tables, &copied).await?.is_some());
+    }
+    if let Some(original) = DISCARDED.get(tables, &discarded).await? {
+        (message.hash, message.prefix) = original;
+        return Ok(true);
+    }
+    if in_junk.delivered.contains(&envelope) {
+        Change::apply_all(tables, vec![COPIED.put(&copied, &true, expiry(STEP_RETENTION))]).await?;
+    }
+    Ok(false)
 }
 
-fn discarded_key(account: AccountId, envelope: BlobHash) -> Vec<u8> {
-    [envelope_key(account, envelope), b"d".to_vec()].concat()
+fn step_key(account: AccountId, envelope: BlobHash, step: u8) -> Vec<u8> {
+    [envelope_key(account, envelope), vec![step]].concat()
 }
 
 fn envelope_key(account: AccountId, envelope: BlobHash) -> Vec<u8> {

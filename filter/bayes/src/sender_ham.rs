@@ -40,7 +40,7 @@ const MESSAGES_PAGE: u32 = 32;
 /// content. Without such fields, the message is an upload, and may claim any sender.
 pub type SenderIdentifier = fn(prefix: &[u8], content: &[u8]) -> Option<String>;
 
-/// Digest of a sender's name.
+/// Digest of a sender's name and of the site model's resets, each of which forgets all senders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SenderKey([u8; 16]);
 
@@ -57,7 +57,7 @@ impl SenderKey {
 
 /// State of a sender at the whole site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Sender {
+pub(crate) enum Sender {
     /// One message has arrived, and waits for a second.
     New(AccountId, BlobHash),
     Established,
@@ -78,22 +78,27 @@ impl JunkClassifier {
         self.sender_identifier.get_or_init(|| identifier);
     }
 
-    pub(crate) fn sender_of(&self, prefix: &[u8], content: &[u8]) -> Option<SenderKey> {
-        let name = self.sender_identifier.get()?(prefix, content)?;
+    pub(crate) fn sender_of(
+        &self,
+        resets: u32,
+        prefix: &[u8],
+        content: &[u8],
+    ) -> Option<SenderKey> {
+        let name = format!("{resets} {}", self.sender_identifier.get()?(prefix, content)?);
         let digest = blake3::derive_key("mailrook ham sender 1", name.as_bytes());
         Some(SenderKey(std::array::from_fn(|at| digest[at])))
     }
 
-    /// Returns the accounts whose reports of a sender still hold.
-    pub(crate) async fn reporters(
+    pub(crate) async fn sender_state(
         &self,
         sender: Option<SenderKey>,
-    ) -> Result<Vec<AccountId>, StoreError> {
-        let Some(sender) = sender else { return Ok(Vec::new()) };
-        Ok(match SENDERS.get(&*self.shared, &sender.row()).await? {
-            Some(Sender::Reported(reports)) => reports.into_iter().map(|one| one.0).collect(),
-            _ => Vec::new(),
-        })
+    ) -> Result<Option<Sender>, StoreError> {
+        let Some(sender) = sender else { return Ok(None) };
+        SENDERS.get(&*self.shared, &sender.row()).await
+    }
+
+    async fn is_reported(&self, sender: Option<SenderKey>) -> Result<bool, StoreError> {
+        Ok(matches!(self.sender_state(sender).await?, Some(Sender::Reported(_))))
     }
 
     /// Counts guesses about messages that have reached an INBOX, and learns those of established
@@ -107,8 +112,7 @@ impl JunkClassifier {
         let (mut rows, mut new) = (Vec::new(), Vec::new());
         for (sender, guess) in arrivals {
             let key = sender.message(account, guess.message);
-            if self.reporters(Some(sender)).await?.is_empty()
-                && MESSAGES.get(tables, &key).await?.is_none()
+            if !self.is_reported(Some(sender)).await? && MESSAGES.get(tables, &key).await?.is_none()
             {
                 let row = (account, guess.message, guess.tokens.training_text());
                 rows.push(MESSAGES.put(&key, &row, expiry(RECORD_RETENTION)));
@@ -158,7 +162,7 @@ impl JunkClassifier {
         self.learn_from_user(account, &samples).await?;
         let mut reported = Vec::new();
         for (sender, guess) in senders.into_iter().zip(samples) {
-            if !self.reporters(sender).await?.is_empty() {
+            if self.is_reported(sender).await? {
                 reported.push(sample(guess.message, guess.tokens, None));
             }
         }
@@ -171,15 +175,24 @@ impl JunkClassifier {
         account: Option<AccountId>,
         verdicts: &[TrainingVerdict],
     ) -> Result<(), StoreError> {
-        let Some(account) = account else { return Ok(()) };
+        // An administrator's verdicts on files have no account.
+        let (account, resets) = (account.unwrap_or(AccountId(0)), self.site_resets().await?);
         let mut senders = BTreeMap::<SenderKey, Vec<_>>::new();
         for verdict in verdicts {
-            // A user's client may report by APPEND. Imported mail has another site's fields.
-            let has_own_fields =
-                !verdict.prefix.is_empty() || verdict.source == VerdictSource::User;
-            let sender = self.sender_of(&verdict.prefix, &verdict.content);
-            if let Some(sender) = sender.filter(|_| has_own_fields) {
-                let is_report = verdict.label == Some(TrainingLabel::Junk);
+            let sender = self.sender_of(resets, &verdict.prefix, &verdict.content);
+            let Some(sender) = sender else { continue };
+            let is_report = verdict.label == Some(TrainingLabel::Junk);
+            let is_credible = match verdict.source {
+                _ if !is_report || !verdict.prefix.is_empty() => true,
+                VerdictSource::Command => true,
+                VerdictSource::Import => false,
+                // A client may report by APPEND, but the user could have invented the sender.
+                VerdictSource::User => {
+                    let received = [sender.row(), account.0.to_be_bytes().to_vec()].concat();
+                    !MESSAGES.scan(&*self.shared, &received, 1).await?.rows.is_empty()
+                }
+            };
+            if is_credible {
                 senders.entry(sender).or_default().push(((account, verdict.message), is_report));
             }
         }

@@ -21,6 +21,7 @@ use crate::{
     inbox_scan::ScanProgress,
     kept_mail::KeptMail,
     mailbox_role::MailboxRoles,
+    reuploads::JunkIndex,
     user_action::{Intent, UserMailAction},
 };
 
@@ -39,9 +40,12 @@ const GUESSES_PER_ACTION_MAX: usize = 1_000;
 /// Maximum deletions noted per action. A user who deletes more at once is cleaning up.
 const DELETIONS_PER_ACTION_MAX: usize = 100;
 
-/// Time for which the progress of an account's INBOX scans is cached, and the cache's capacity.
+/// Time for which an account's scan progress and Junk folders are cached, and the caches' capacity.
 const SCANS_TTL: Duration = Duration::from_secs(600);
 const SCANS_MAX: u64 = 5_000;
+
+/// Accounts whose Junk index is cached. Few upload mail at the same time.
+const JUNK_INDEXES_MAX: u64 = 16;
 
 /// Time for which the roles of an account's mailboxes are cached, so that a series of commands
 /// reads them once.
@@ -81,10 +85,12 @@ pub(crate) struct TrainerState {
     pub(crate) kept_mail: KeptMail,
     pub(crate) roles: Cache<AccountId, Arc<MailboxRoles>>,
     pub(crate) scans: Cache<AccountId, ScanProgress>,
+    pub(crate) junk_folders: Cache<AccountId, Arc<[MailboxId]>>,
+    pub(crate) junk_indexes: Cache<AccountId, Arc<JunkIndex>>,
     pub(crate) queue: Mutex<ActionQueue>,
     /// Signals that an account waits for a turn, or that a deadline needs a timer.
     waiting: Notify,
-    turn_ended: Notify,
+    pub(crate) turn_ended: Notify,
 }
 
 impl JunkTrainer {
@@ -110,6 +116,11 @@ impl JunkTrainer {
             store,
             roles: Cache::builder().max_capacity(ROLES_MAX).time_to_live(ROLES_TTL).build(),
             scans: Cache::builder().max_capacity(SCANS_MAX).time_to_live(SCANS_TTL).build(),
+            junk_folders: Cache::builder().max_capacity(SCANS_MAX).time_to_live(SCANS_TTL).build(),
+            junk_indexes: Cache::builder()
+                .max_capacity(JUNK_INDEXES_MAX)
+                .time_to_live(SCANS_TTL)
+                .build(),
             queue: Mutex::default(),
             waiting: Notify::new(),
             turn_ended: Notify::new(),
@@ -204,9 +215,9 @@ impl JunkTrainer {
     fn skip_scan_of_uploads(&self, account: AccountId, mailbox: MailboxId, uids: &UidSet) {
         if let Some(ScanProgress::Before((inbox, next))) = self.state.scans.get(&account)
             && let Some(after) = uids.last().and_then(Uid::next)
-            && inbox == mailbox
+            && (inbox, Some(next)) == (mailbox, uids.first())
         {
-            self.state.scans.insert(account, ScanProgress::Before((inbox, next.max(after))));
+            self.state.scans.insert(account, ScanProgress::Before((inbox, after)));
         }
     }
 
@@ -220,6 +231,8 @@ impl JunkTrainer {
         let roles = self.state.roles.get(&account);
         let scans =
             self.state.model.sender_identifier.get().map(|_| self.state.scans.get(&account));
+        let may_be_junk =
+            self.state.junk_folders.get(&account).is_none_or(|ids| ids.contains(&mailbox));
         let mut queue = self.state.queue.lock();
         let deadline = queue.next_deadline();
         for (uid, kind) in uids.iter().zip(kinds).take(MESSAGES_PER_ACTION_MAX) {
@@ -230,9 +243,11 @@ impl JunkTrainer {
             };
             let needs_scan =
                 scans.is_some_and(|known| known.is_none_or(|at| at.lags_behind(&action)));
-            if needs_scan && kind != ActionKind::Appended {
+            if (needs_scan && kind != ActionKind::Appended)
+                || (may_be_junk && kind == ActionKind::Deleted)
+            {
                 action.urgency = Urgency::Urgent;
-            } else if kind == ActionKind::Deleted && action.urgency == Urgency::Routine {
+            } else if kind == ActionKind::Deleted {
                 continue;
             }
             if !queue.push(account, action) {

@@ -59,7 +59,7 @@ pub(crate) enum Intent {
     Dispute,
     /// An earlier report no longer holds.
     Withdraw,
-    /// The message is ham if it was reported, or in Junk: a client has moved it by APPEND.
+    /// The message is ham if it was reported, or deleted in Junk: a client has moved it by APPEND.
     Reupload,
     /// The message is leaving Junk, and an APPEND may complete the move.
     Discard,

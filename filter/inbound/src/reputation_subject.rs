@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use mailrook_dns::DnsName;
 
-use crate::rule::content::is_free_provider;
+use crate::rule::content::is_known_free_provider;
 
 /// Domain or network whose reputation is tracked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -22,7 +22,7 @@ impl ReputationSubject {
         domain: Option<DnsName>,
         client: Option<IpAddr>,
     ) -> Vec<ReputationSubject> {
-        if domain.as_ref().is_some_and(|domain| is_free_provider(domain.as_str())) {
+        if domain.as_ref().is_some_and(|domain| is_known_free_provider(domain.as_str())) {
             return Vec::new();
         }
         let network = client.map(ReputationSubject::network_of);

@@ -7,7 +7,7 @@ use mailrook_mime::parse_header_fields;
 use serde::{Deserialize, Serialize};
 
 use super::author::Author;
-use crate::rule::content::is_free_provider;
+use crate::rule::content::is_known_free_provider;
 
 /// Returns the organisational domain of an authenticated `From`, or at a free provider the address.
 /// This is the classifier's [`SenderIdentifier`](mailrook_bayes::SenderIdentifier).
@@ -20,7 +20,7 @@ pub fn authenticated_sender(prefix: &[u8], content: &[u8]) -> Option<String> {
     let is_proven = results.proof_of(&author) == AuthorProof::Passed;
     let address = author.address.filter(|_| is_proven)?;
     let domain = organisational_domain(&DnsName::parse(address.domain.as_str()).ok()?);
-    Some(match is_free_provider(domain.as_str()) {
+    Some(match is_known_free_provider(domain.as_str()) {
         true => address.to_string(),
         false => domain.as_str().to_owned(),
     })
@@ -113,6 +113,7 @@ mod tests {
             ("a@news.bank.test", "bank.test", Some("bank.test")),
             ("a@bank.test", "other.test", None),
             ("A@gmail.com", "gmail.com", Some("a@gmail.com")),
+            ("a@live.xyz", "live.xyz", Some("live.xyz")),
         ] {
             let prefix =
                 format!("Authentication-Results: mx.test; dkim=pass header.d={signer}\r\n");

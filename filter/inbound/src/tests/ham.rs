@@ -214,6 +214,28 @@ async fn spammer_who_is_reported_once_teaches_no_ham() {
 }
 
 #[tokio::test]
+async fn invented_report_and_one_before_a_reset_block_no_sender() {
+    let site = Site::new().await;
+    let first = site.arrives("INBOX", "a@spam.test", "offer").await;
+    let (prefix, text) = site.front.texts("INBOX").await.remove(0);
+    let invented = [prefix, text].map(|part| part.replace("spam.test", "carrier.test"));
+    site.append("Junk", &invented.into()).await;
+    site.move_to(&first, "Junk").await;
+    assert_eq!(site.ham().await, 0);
+    for from in ["b@carrier.test", "c@carrier.test"] {
+        site.record(&site.arrives("INBOX", from, NOTICE).await, UserMailAction::Read);
+    }
+    assert_eq!(site.ham().await, 2);
+    for model in [None, Some(site.account)] {
+        site.model.forget(model).await.unwrap();
+    }
+    for from in ["b@spam.test", "c@spam.test"] {
+        site.record(&site.arrives("INBOX", from, "offer").await, UserMailAction::Read);
+    }
+    assert_eq!(site.ham().await, 2);
+}
+
+#[tokio::test]
 async fn withdrawn_report_lets_the_sender_count_again() {
     let site = Site::new().await;
     let first = site.arrives("INBOX", "a@shop2.test", "offer").await;
@@ -240,6 +262,10 @@ async fn move_out_of_junk_by_append_is_a_rescue_in_either_order() {
         }
         assert_eq!(site.ham().await, 0);
         site.append("INBOX", &text).await;
+        if !is_expunged_first {
+            assert_eq!(site.ham().await, 0, "a copy is no move");
+            site.expunge(&junked).await;
+        }
         assert_eq!(site.ham().await, 1);
         site.arrives("INBOX", "a@carrier.test", "another").await;
         assert!(site.last_fields("INBOX").await.contains("RESCUED_SENDER"));

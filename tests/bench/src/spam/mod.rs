@@ -17,12 +17,13 @@ use tempfile::TempDir;
 use crate::training::message_files;
 use corpus::{Category, Corpus, Mail};
 use peers::Peer;
-use site::Site;
+use site::{Habits, Site};
 
-const ROWS: [(&str, Training); 6] = [
+const ROWS: [(&str, Training); 7] = [
     ("none", Training::None),
-    ("users", Training::Users { careless: 0 }),
-    ("careless", Training::Users { careless: 2 }),
+    ("users", Training::Users(Habits { careless: 0, deletes_bulk: false })),
+    ("deleting", Training::Users(Habits { careless: 0, deletes_bulk: true })),
+    ("careless", Training::Users(Habits { careless: 2, deletes_bulk: false })),
     ("50", Training::Labelled(50)),
     ("200", Training::Labelled(200)),
     ("1000", Training::Labelled(1_000)),
@@ -39,10 +40,8 @@ const USERS_MAIL: usize = 600;
 #[derive(Clone, Copy)]
 enum Training {
     None,
-    /// Only by the actions of users, of whom so many are careless.
-    Users {
-        careless: usize,
-    },
+    /// Only by the actions of users.
+    Users(Habits),
     /// By command, with so many messages of each class.
     Labelled(usize),
 }
@@ -125,7 +124,7 @@ fn trained_site(corpus: &Corpus, training: Training) -> io::Result<Site> {
     let site = Site::start()?;
     match training {
         Training::None => {}
-        Training::Users { careless } => site.replay(&corpus.training(USERS_MAIL), careless)?,
+        Training::Users(habits) => site.replay(&corpus.training(USERS_MAIL), habits)?,
         Training::Labelled(count) => site.train(&corpus.training(count))?,
     }
     Ok(site)

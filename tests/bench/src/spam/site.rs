@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use mailrook_tests::client::{Imap, wire_error};
 use mailrook_tests::harness::{Node, in_parallel};
 
-use super::corpus::{Mail, USERS};
+use super::corpus::{Category, Mail, USERS};
 use super::{Junked, files_of};
 use crate::header;
 use crate::senders::Senders;
@@ -16,12 +16,21 @@ use crate::training::{await_training, train};
 
 /// Messages that arrive between the users' visits: forty for each.
 const VISIT_MESSAGES: usize = 40 * USERS;
-/// Time for the server to learn from a visit.
-const VISIT_PAUSE: Duration = Duration::from_secs(2);
+/// Time for the server to learn from a visit. Kept mail alone waits for three and a half seconds.
+const VISIT_PAUSE: Duration = Duration::from_secs(8);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Parts of the names of the rules that judge the transport, which must not match.
-const TRANSPORT_RULES: [&str; 7] =
-    ["REVERSE_NAME", "HELLO", "EARLY_TALKER", "SPF", "DMARC", "REPUTATION", "NOT_AUTHENTICATED"];
+const TRANSPORT_RULES: [&str; 6] =
+    ["REVERSE_NAME", "HELLO", "EARLY_TALKER", "SPF", "DMARC", "NOT_AUTHENTICATED"];
+
+/// Ways in which users differ from those who keep all wanted mail and report all spam.
+#[derive(Clone, Copy)]
+pub(super) struct Habits {
+    /// Number of users who, of ten spam messages, report five, and read and keep one.
+    pub careless: usize,
+    /// True if all users delete hard ham after reading it.
+    pub deletes_bulk: bool,
+}
 
 pub(super) struct Site {
     node: Node,
@@ -50,9 +59,8 @@ impl Site {
         train(&self.node, &["--ham"], &files_of(mail, |mail| !mail.is_spam())?)
     }
 
-    /// Delivers mail to users who read their INBOX and report spam, but never look into Junk. Of
-    /// ten spam messages, each of the first `careless` users reports five, and reads and keeps one.
-    pub(super) fn replay(&self, mail: &[&Mail], careless: usize) -> io::Result<()> {
+    /// Delivers mail to users who read their INBOX and report spam, but never look into Junk.
+    pub(super) fn replay(&self, mail: &[&Mail], habits: Habits) -> io::Result<()> {
         for batch in mail.chunks(VISIT_MESSAGES) {
             in_parallel(USERS, |user| {
                 let mut imap = self.login(user)?;
@@ -61,11 +69,14 @@ impl Site {
                 imap.ok("SELECT INBOX")?;
                 for Delivery { mail, uid, .. } in deliveries {
                     let lot = mail.serial / USERS % 10;
-                    if mail.is_spam() && (user >= careless || lot % 2 == 1) {
+                    if mail.is_spam() && (user >= habits.careless || lot % 2 == 1) {
                         imap.ok(&format!("UID MOVE {uid} Junk"))?;
                     } else if !mail.is_spam() || lot == 0 {
                         imap.ok(&format!("UID FETCH {uid} BODY.PEEK[]"))?;
                         imap.ok(&format!("UID STORE {uid} +FLAGS (\\Seen)"))?;
+                    }
+                    if habits.deletes_bulk && mail.category == Category::HardHam {
+                        delete(&mut imap, uid, lot.is_multiple_of(2))?;
                     }
                 }
                 imap.logout()
@@ -114,8 +125,9 @@ impl Site {
         let own: Vec<_> = mail.iter().copied().filter(|mail| mail.user() == user).collect();
         let (port, to) = (self.node.ports().smtp, &self.node.account(user).user);
         for Mail { serial, text, .. } in &own {
-            // A domain that sends once has no reputation.
-            let from = format!("sender@host{serial}.example");
+            // SPF passes for the envelope's domain, and so authenticates `From`.
+            let domain = author_domain(text).unwrap_or_else(|| format!("host{serial}.example"));
+            let from = format!("sender@{domain}");
             let sent = self.senders.send(*serial, port, &from, to, text);
             sent.map_err(|error| wire_error(format!("message {serial}: {error}")))?;
         }
@@ -130,6 +142,29 @@ impl Site {
         }
         Err(wire_error(format!("mail for {to} is missing\n{}", self.node.log_tail())))
     }
+}
+
+/// Deletes a message in one of the two ways of mail clients.
+fn delete(imap: &mut Imap, uid: u32, uses_trash: bool) -> io::Result<()> {
+    if uses_trash {
+        return imap.ok(&format!("UID MOVE {uid} Trash")).map(drop);
+    }
+    imap.ok(&format!("UID STORE {uid} +FLAGS (\\Deleted)"))?;
+    imap.ok("EXPUNGE").map(drop)
+}
+
+/// Domain of the address in `From`, if it is a host name.
+fn author_domain(text: &[u8]) -> Option<String> {
+    let from = header::value(text, "from")?.to_lowercase();
+    let address = from.rsplit_once('<').map_or(from.as_str(), |(_, address)| address);
+    let domain = address.split_once('@')?.1.split(['>', ' ', '(', ',']).next()?;
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    let has_name = domain.rsplit_once('.')?.1.bytes().all(|byte| byte.is_ascii_alphabetic());
+    (has_name && domain.split('.').all(is_label)).then(|| domain.to_owned())
 }
 
 /// Finds these messages among the newest of a mailbox, without reading them.
@@ -163,4 +198,22 @@ fn find<'a>(imap: &mut Imap, mailbox: &str, mail: &[&'a Mail]) -> io::Result<Vec
 fn rule_names(status: &str) -> Vec<String> {
     let words = status.split(|c: char| !c.is_ascii_uppercase() && c != '_');
     words.filter(|word| word.len() > 1).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spam_sender_uses_the_domain_in_from() {
+        for (from, domain) in [
+            ("\"a@name.test\" <B@News.Shop.test>", Some("news.shop.test")),
+            ("b@shop.test (Shop)", Some("shop.test")),
+            ("<b@[192.0.2.1]>", None),
+            ("nobody", None),
+        ] {
+            let found = author_domain(format!("From: {from}\r\n\r\n").as_bytes());
+            assert_eq!(found.as_deref(), domain, "{from}");
+        }
+    }
 }

@@ -20,7 +20,7 @@ use mailrook_types::Address;
 use memchr::memmem::Finder;
 
 pub(crate) use self::{
-    reply_to::is_free_provider,
+    reply_to::{is_free_provider, is_known_free_provider},
     sender::{is_authenticated_service, is_via_name, speaks_for},
 };
 use crate::{SpamScore, colleagues::ColleagueIndex, spam_report::SpamReport};

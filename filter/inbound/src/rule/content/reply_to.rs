@@ -14,6 +14,14 @@ const REPLY_TO_FREEMAIL: SpamScore = SpamScore(30);
 /// Free providers with a domain in many countries.
 const FREE_BRANDS: &[&str] = &["aol", "gmx", "hotmail", "live", "outlook", "yahoo", "yandex"];
 
+/// Domains that those providers are known to own. Anybody can register their names elsewhere.
+const FREE_BRAND_DOMAINS: &str = "aol.co.uk aol.com aol.de aol.fr gmx.at gmx.ch gmx.com gmx.de \
+    gmx.fr gmx.net hotmail.be hotmail.ca hotmail.co.uk hotmail.com hotmail.de hotmail.es \
+    hotmail.fr hotmail.it hotmail.nl live.be live.ca live.co.uk live.com live.de live.fr live.it \
+    live.nl outlook.com outlook.de outlook.es outlook.fr outlook.it outlook.jp yahoo.ca \
+    yahoo.co.in yahoo.co.jp yahoo.co.uk yahoo.com yahoo.com.au yahoo.com.br yahoo.de yahoo.es \
+    yahoo.fr yahoo.it yandex.com yandex.ru";
+
 /// Other free providers, separated by spaces.
 const FREE_DOMAINS: &str = "126.com 163.com accountant.com aim.com aliyun.com bk.ru \
     consultant.com daum.net email.com europe.com financier.com foxmail.com gmail.com \
@@ -119,6 +127,12 @@ fn has_undisclosed_recipients(facts: &ContentFacts<'_>) -> bool {
 fn has_same_local_part(one: &HeaderAddress, other: &HeaderAddress) -> bool {
     let both = one.mailbox.as_deref().zip(other.mailbox.as_deref());
     both.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
+}
+
+/// Like [`is_free_provider`], but not for a domain that merely has a provider's name. Use this
+/// where a free provider's mail has an advantage.
+pub(crate) fn is_known_free_provider(domain: &str) -> bool {
+    FREE_DOMAINS.split(' ').chain(FREE_BRAND_DOMAINS.split(' ')).any(|free| free == domain)
 }
 
 /// True if anybody can get an address in this lower-case domain.
