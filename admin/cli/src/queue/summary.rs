@@ -72,7 +72,11 @@ fn senders_text(senders: &QueueSenders, queued_jobs: u64) -> String {
             of.jobs.to_string(),
             of.recipients.to_string(),
             of.held.to_string(),
-            format_duration_ms(of.oldest_age_ms),
+            match of.oldest_age_ms {
+                // Scheduled mail has no age.
+                0 => "-".to_owned(),
+                age => format_duration_ms(age),
+            },
         ]
     };
     let rows: Vec<_> = senders.top.iter().map(row).collect();
