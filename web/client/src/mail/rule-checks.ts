@@ -51,9 +51,9 @@ const isLabel = (action: Action, keyword: string) => action.type === "label" && 
 
 export const addsLabel = (rule: Rule, keyword: string) => rule.actions.some((action) => isLabel(action, keyword));
 
-/** The rule after a label's deletion. A rule needs an action, so one that has no other is turned off instead. */
+/** The rule after a label's deletion. One that would have no effect is turned off instead. */
 export function withoutLabel(rule: Rule, keyword: string): Rule {
   const actions = rule.actions.filter((action) => !isLabel(action, keyword));
   if (actions.length === rule.actions.length) return rule;
-  return actions.length > 0 ? { ...rule, actions } : { ...rule, isEnabled: false };
+  return actions.length > 0 || rule.stop || rule.neverJunk ? { ...rule, actions } : { ...rule, isEnabled: false };
 }

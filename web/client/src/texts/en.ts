@@ -354,7 +354,7 @@ export const en = {
   labelColour: "Colour",
   deleteLabel: "Delete label",
   deleteLabelConfirm: "Remove “{name}” from all of your messages? No message is deleted.",
-  labelInRules: "These rules will stop adding it, and are turned off if they have no other action: {names}.",
+  labelInRules: "These rules will stop adding it, and are turned off if they have no other effect: {names}.",
   labelIsSearch: "These saved searches are removed with it: {names}.",
   labelInSearches: "These saved searches use it, so their results change: {names}.",
   labelDeleted: "Label deleted",

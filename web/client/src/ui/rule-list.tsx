@@ -35,7 +35,8 @@ function actionText(action: Action, mailboxes: Mailbox[]): string {
 function summary({ match, conditions, actions, neverJunk }: Rule, mailboxes: Mailbox[]): string {
   const tests = conditions.map(conditionText).join(` ${t(match === "all" ? "and" : "or")} `) || t("everyMessage");
   const effects = actions.map((action) => actionText(action, mailboxes));
-  return `${tests}: ${[...effects, ...(neverJunk ? [t("ruleNeverJunk")] : [])].join(", ")}`;
+  if (neverJunk) effects.push(t("ruleNeverJunk"));
+  return `${tests}: ${effects.join(", ") || t("ruleStop")}`;
 }
 
 function RuleItem({ rule, rules, onRemoved }: { rule: Rule; rules: Rule[]; onRemoved: () => void }) {

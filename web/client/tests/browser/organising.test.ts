@@ -335,7 +335,8 @@ test("a rule's label is renamed without changing mail, and deleted with what use
   assert.deepEqual([await leave(), await names("SavedSearch")], [["Leave"], ["Holiday", "Mixed"]]);
   assert.deepEqual(await page.locator(".side-labels a").allTextContents(), ["tax"]);
   await button("Rules & out of office").click();
-  assert.equal(await page.getByLabel(`Enable ${ben.user}`).isChecked(), false);
+  await page.getByText(": Skip later rules if this one matches").waitFor();
+  assert.equal(await page.getByLabel(`Enable ${ben.user}`).isChecked(), true);
 });
 
 test("another program's encoded label is renamed, and its reply without a prefix is folded", { skip }, async () => {

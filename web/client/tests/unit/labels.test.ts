@@ -60,7 +60,12 @@ test("a rule adds a label, and loses only that action when the label is deleted"
   assert.match(script, /format 3.*"imap4flags".*addflag "hr";/s);
   assert.deepEqual(parseScript(script)?.rules, [rule]);
   assert.deepEqual(withoutLabel(rule, "other"), rule);
-  assert.deepEqual(withoutLabel(rule, "hr"), { ...rule, isEnabled: false });
+  const plain = { ...rule, stop: false };
+  assert.deepEqual(withoutLabel(plain, "hr"), { ...plain, isEnabled: false });
+  for (const effective of [rule, { ...plain, neverJunk: true }]) {
+    const rules = [withoutLabel(effective, "hr")];
+    assert.deepEqual(parseScript(generateScript({ include: null, rules }))?.rules, [{ ...effective, actions: [] }]);
+  }
   const star: Action = { type: "star" };
   assert.deepEqual(withoutLabel({ ...rule, actions: [label, star] }, "hr"), { ...rule, actions: [star] });
 });
