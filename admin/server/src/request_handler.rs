@@ -434,6 +434,9 @@ impl RequestHandler {
                     let _ = self.forget_placed_by(record.id).await;
                     let _ = self.shared_subscriptions(record.id).remove().await;
                     let _ = mailrook_filter::remove_sender_history(&*self.tables, record.id).await;
+                    if let Err(error) = Box::pin(self.bayes.forget(Some(record.id))).await {
+                        tracing::warn!(%error, "cannot void a removed account's spam reports");
+                    }
                     if let Err(error) = self.record_last_owner(&record).await {
                         tracing::warn!(%error, "cannot record the removal for a later restore");
                     }

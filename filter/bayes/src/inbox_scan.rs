@@ -3,7 +3,7 @@
 //! The INBOX is scanned when its owner acts, so delivery costs nothing, and an abandoned account
 //! teaches nothing.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use mailrook_shared_state::{Change, Codec, Table, table_ids::HAM_CANDIDATES};
 use mailrook_store_api::{StoreError, shard::MailboxRef};
@@ -33,6 +33,9 @@ const SCANNED_UIDS_MAX: u32 = 500;
 /// UIDs per scan, which holds up a worker. The account's next action continues it.
 const UIDS_PER_SCAN_MAX: u32 = 100;
 
+/// UIDs after which a scan gives way to an action for which an expunge may be waiting.
+const UIDS_PER_STEP: u32 = 20;
+
 /// Last known state of an account's scans.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ScanProgress {
@@ -54,7 +57,7 @@ impl ScanProgress {
 }
 
 impl TrainerState {
-    /// Counts the new mail in an account's INBOX, and the mail that `actions` moved out of it.
+    /// Counts the new mail in an account's INBOX, beginning with the mail that `actions` name.
     /// Their verdicts must have been applied, because expunges no longer wait for them.
     pub(crate) async fn scan_inbox(
         &self,
@@ -90,39 +93,64 @@ impl TrainerState {
                 self.turn_ended.notify_waiters();
             }
         };
+        let advance = |to: u32| {
+            let location = (inbox.id, Uid::new(to).unwrap_or(inbox.uid_next));
+            self.scans.insert(account, ScanProgress::Before(location));
+            location
+        };
+        let mut reached = advance(first);
         release(&is_new);
-        let present = Vec::from_iter((first..end).filter_map(Uid::new).map(|uid| (inbox.id, uid)));
-        let mut found = find_messages(&*self.store, account, &present).await?;
-        // Later moves too, whose messages the cursor is about to pass.
-        let later = Vec::from_iter(
-            self.queue.lock().actions(account).take(actions.len() + present.len()).copied(),
-        );
-        let moves =
-            actions.iter().chain(&later).filter(|one| one.origin() != one.location && is_new(one));
-        let moved = Vec::from_iter(moves.map(|action| action.location));
-        found.extend(find_messages(&*self.store, account, &moved).await?);
-        let mut found = Vec::from_iter(found.into_values());
-        found.retain(|message| message.has_results() && !message.is_flagged_as_spam());
-        if !found.is_empty() {
-            let arrivals = self.read_arrivals(account, &found).await?;
-            release(&|_| false);
-            let added = self.model.add_arrivals(account, arrivals).await?;
-            self.kept_mail.charge_daily_room(account, added as i64).await?;
+        let named = Vec::from_iter(actions.iter().filter(|one| is_new(one)));
+        let locations = Vec::from_iter(named.iter().map(|action| action.location));
+        let found = find_messages(&*self.store, account, &locations).await?;
+        let arrivals = self.read_arrivals(account, found).await?;
+        release(&|_| false);
+        self.count_arrivals(account, arrivals).await?;
+        // Without actions, a report depends on this scan.
+        while reached.1.get() < end
+            && (actions.is_empty() || !self.queue.lock().needs_messages(account, None))
+        {
+            let step = reached.1.get()..end.min(reached.1.get().saturating_add(UIDS_PER_STEP));
+            let mut rest =
+                Vec::from_iter(step.clone().filter_map(Uid::new).map(|uid| (inbox.id, uid)));
+            rest.retain(|at| named.iter().all(|action| action.origin() != *at));
+            let mut found = find_messages(&*self.store, account, &rest).await?;
+            // Later moves too, whose messages the cursor is about to pass.
+            let moved = Vec::from_iter(
+                (self.queue.lock().actions(account).take(UIDS_PER_SCAN_MAX as usize))
+                    .filter(|one| one.origin() != one.location && rest.contains(&one.origin()))
+                    .map(|action| action.location),
+            );
+            found.extend(find_messages(&*self.store, account, &moved).await?);
+            self.count_arrivals(account, self.read_arrivals(account, found).await?).await?;
+            reached = advance(step.end);
         }
-        let end = (inbox.id, Uid::new(end).unwrap_or(inbox.uid_next));
-        if cursor != Some(end) {
-            let put = CURSORS.put(&key, &end, expiry(READER_RETENTION));
+        if cursor != Some(reached) {
+            let put = CURSORS.put(&key, &reached, expiry(READER_RETENTION));
             Change::apply_all(tables, vec![put]).await?;
         }
-        self.scans.insert(account, ScanProgress::Before(end));
         Ok(())
+    }
+
+    async fn count_arrivals(
+        &self,
+        account: AccountId,
+        arrivals: Vec<(SenderKey, TrainingSample)>,
+    ) -> Result<(), StoreError> {
+        let added = self.model.add_arrivals(account, arrivals).await?;
+        self.kept_mail.charge_daily_room(account, added as i64).await
     }
 
     async fn read_arrivals(
         &self,
         account: AccountId,
-        messages: &[StoredMessage],
+        found: HashMap<Location, StoredMessage>,
     ) -> Result<Vec<(SenderKey, TrainingSample)>, StoreError> {
+        let mut messages = Vec::from_iter(found.into_values());
+        messages.retain(|message| message.has_results() && !message.is_flagged_as_spam());
+        if messages.is_empty() {
+            return Ok(Vec::new());
+        }
         let room = usize::try_from(self.kept_mail.daily_room(account).await?).unwrap_or(0);
         let hashes = Vec::from_iter(messages.iter().map(|message| message.hash));
         let verdicts = self.model.recorded_verdicts(Some(account), &hashes).await?;

@@ -294,7 +294,7 @@ impl KeptMail {
                 Some(Sender::Reported(reports)) => &reports[..],
                 _ => &[],
             };
-            if is_automatic_reply(&content) || reports.iter().any(|(by, _)| *by == account) {
+            if is_automatic_reply(&content) || reports.iter().any(|one| one.account == account) {
                 continue;
             }
             if state == Some(Sender::Established) {

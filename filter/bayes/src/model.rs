@@ -183,8 +183,8 @@ impl JunkClassifier {
         Ok(!matches!(result, Err(ClassificationError::TooFewMessages { .. })))
     }
 
-    /// Resets a user model or the site model. Resetting a user model does not affect the site
-    /// model.
+    /// Resets a user model or the site model. Resetting a user model voids the user's reports
+    /// against senders, but does not affect the site model.
     ///
     /// # Errors
     /// Fails if the store cannot be reached.

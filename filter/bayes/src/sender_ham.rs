@@ -7,7 +7,7 @@
 //! A learner reads the sender again after training, and a reporter scans the messages after
 //! recording the report, so one of them sees the other's work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
 use mailrook_shared_state::{Codec, Edit, Table, table_ids::HAM_CANDIDATES};
@@ -19,14 +19,16 @@ use crate::{
     JunkClassifier, MessageTokens, TrainingSample, TrainingVerdict, VerdictSource,
     dispatch::message_key,
     kept_mail::{cancel_candidate, sample, write_in_parts},
-    rows::{RECORD_RETENTION, RETENTION, expiry},
+    rows::{RECORD_RETENTION, RETENTION, ROOTS, expiry},
+    scope::ModelScope,
 };
 
 /// Keyed by [`SenderKey`].
 const SENDERS: Table<Sender> =
     Table::new(HAM_CANDIDATES, Codec::VERSIONED).discarding_undecodable();
 
-/// Account, digest and tokens of a message, keyed by [`SenderKey::message`].
+/// Account, digest and tokens of a message, keyed by [`SenderKey::message`]. A row outlives a
+/// reset of its account, as the account's part of the site model does, so that it can be unlearnt.
 const MESSAGES: Table<(AccountId, BlobHash, String)> =
     Table::new(HAM_CANDIDATES, Codec::VERSIONED).discarding_undecodable();
 
@@ -55,13 +57,21 @@ impl SenderKey {
     }
 }
 
+/// Message that an account has received or reported. It counts until the account's model is reset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Evidence {
+    pub(crate) account: AccountId,
+    resets: u32,
+    message: BlobHash,
+}
+
 /// State of a sender at the whole site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Sender {
     /// One message has arrived, and waits for a second.
-    New(AccountId, BlobHash),
+    New(Evidence),
     Established,
-    Reported(Vec<(AccountId, BlobHash)>),
+    Reported(Vec<Evidence>),
 }
 
 impl Sender {
@@ -69,6 +79,14 @@ impl Sender {
         let is_reported = matches!(self, Sender::Reported(_));
         let expires = expiry(if is_reported { RETENTION } else { RECORD_RETENTION });
         Edit::Put(self, expires)
+    }
+
+    fn evidence(&self) -> &[Evidence] {
+        match self {
+            Sender::New(first) => std::slice::from_ref(first),
+            Sender::Established => &[],
+            Sender::Reported(reports) => reports,
+        }
     }
 }
 
@@ -89,12 +107,38 @@ impl JunkClassifier {
         Some(SenderKey(std::array::from_fn(|at| digest[at])))
     }
 
+    /// Reads one row, where [`JunkClassifier::site_resets`] loads the model.
+    async fn account_resets(&self, account: AccountId) -> Result<u32, StoreError> {
+        let root = ROOTS.get(&*self.shared, &ModelScope::User(account).root_key()).await?;
+        Ok(root.unwrap_or_default().reset_count)
+    }
+
+    /// Reads a sender's row, and removes from it the evidence of accounts that were reset since.
     pub(crate) async fn sender_state(
         &self,
         sender: Option<SenderKey>,
     ) -> Result<Option<Sender>, StoreError> {
         let Some(sender) = sender else { return Ok(None) };
-        SENDERS.get(&*self.shared, &sender.row()).await
+        let state = SENDERS.get(&*self.shared, &sender.row()).await?;
+        let mut void = Vec::from_iter(state.iter().flat_map(Sender::evidence).copied());
+        let accounts = BTreeSet::from_iter(void.iter().map(|one| one.account));
+        let resets =
+            try_join_all(Vec::from_iter(accounts.iter().map(|id| self.account_resets(*id))));
+        let resets = BTreeMap::from_iter(accounts.iter().zip(resets.await?));
+        void.retain(|one| resets.get(&one.account) != Some(&one.resets));
+        if void.is_empty() {
+            return Ok(state);
+        }
+        let prune = |known: Option<Sender>| match known {
+            Some(Sender::New(first)) if void.contains(&first) => (Edit::Delete, None),
+            Some(Sender::Reported(mut reports)) => {
+                reports.retain(|report| !void.contains(report));
+                let rest = (!reports.is_empty()).then_some(Sender::Reported(reports));
+                (rest.clone().map_or(Edit::Delete, Sender::store), rest)
+            }
+            other => (Edit::Keep, other),
+        };
+        SENDERS.update(&*self.shared, &sender.row(), prune).await
     }
 
     async fn is_reported(&self, sender: Option<SenderKey>) -> Result<bool, StoreError> {
@@ -119,14 +163,20 @@ impl JunkClassifier {
                 new.push((sender, guess));
             }
         }
+        if new.is_empty() {
+            return Ok(0);
+        }
         write_in_parts(tables, rows).await?;
-        let count = new.len();
+        let (count, resets) = (new.len(), self.account_resets(account).await?);
         let mut due = BTreeMap::<AccountId, Vec<_>>::new();
         for (sender, guess) in new {
             let count_it = |known: Option<Sender>| match known {
-                None => (Sender::New(account, guess.message).store(), None),
-                Some(Sender::New(owner, first)) if first != guess.message => {
-                    (Sender::Established.store(), Some(Some((owner, first))))
+                None => (
+                    Sender::New(Evidence { account, resets, message: guess.message }).store(),
+                    None,
+                ),
+                Some(Sender::New(first)) if first.message != guess.message => {
+                    (Sender::Established.store(), Some(Some((first.account, first.message))))
                 }
                 Some(Sender::Established) => (Edit::Keep, Some(None)),
                 Some(Sender::New(..) | Sender::Reported(_)) => (Edit::Keep, None),
@@ -193,12 +243,12 @@ impl JunkClassifier {
                 }
             };
             if is_credible {
-                senders.entry(sender).or_default().push(((account, verdict.message), is_report));
+                senders.entry(sender).or_default().push((verdict.message, is_report));
             }
         }
         let mut updates = Vec::new();
         for (sender, verdicts) in senders {
-            updates.push(self.judge_sender(sender, verdicts));
+            updates.push(self.judge_sender(sender, account, verdicts));
         }
         try_join_all(updates).await.map(drop)
     }
@@ -206,8 +256,12 @@ impl JunkClassifier {
     async fn judge_sender(
         &self,
         sender: SenderKey,
-        verdicts: Vec<((AccountId, BlobHash), bool)>,
+        account: AccountId,
+        verdicts: Vec<(BlobHash, bool)>,
     ) -> Result<(), StoreError> {
+        // Void reports must not take up the room for new ones.
+        self.sender_state(Some(sender)).await?;
+        let resets = self.account_resets(account).await?;
         let has_report = verdicts.iter().any(|(_, is_report)| *is_report);
         let edit = |known: Option<Sender>| {
             let mut reports = match known {
@@ -215,9 +269,10 @@ impl JunkClassifier {
                 _ if has_report => Vec::new(),
                 _ => return (Edit::Keep, ()),
             };
-            for (message, is_report) in &verdicts {
-                reports.retain(|other| other != message);
-                reports.extend(is_report.then_some(*message));
+            for &(message, is_report) in &verdicts {
+                let report = Evidence { account, resets, message };
+                reports.retain(|other| *other != report);
+                reports.extend(is_report.then_some(report));
             }
             reports.truncate(REPORTS_MAX);
             match reports.is_empty() {
@@ -258,12 +313,9 @@ mod tests {
 
     #[test]
     fn sender_keeps_its_format() {
-        let (account, message) = (AccountId(7), BlobHash([9; 32]));
-        assert_eq!(SENDERS.encode(&Sender::New(account, message))[..4], [0, 0, 7, 9]);
+        let one = Evidence { account: AccountId(7), resets: 3, message: BlobHash([9; 32]) };
+        assert_eq!(SENDERS.encode(&Sender::New(one))[..5], [0, 0, 7, 3, 9]);
         assert_eq!(SENDERS.encode(&Sender::Established), [0, 1]);
-        assert_eq!(
-            SENDERS.encode(&Sender::Reported(vec![(account, message)]))[..5],
-            [0, 2, 1, 7, 9]
-        );
+        assert_eq!(SENDERS.encode(&Sender::Reported(vec![one]))[..6], [0, 2, 1, 7, 3, 9]);
     }
 }

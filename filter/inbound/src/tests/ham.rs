@@ -236,6 +236,37 @@ async fn invented_report_and_one_before_a_reset_block_no_sender() {
 }
 
 #[tokio::test]
+async fn forgotten_accounts_report_blocks_no_sender() {
+    let site = Site::new().await;
+    site.move_to(&site.arrives("INBOX", "a@carrier.test", NOTICE).await, "Junk").await;
+    assert_eq!(site.ham().await, 0);
+    site.model.forget(Some(site.account)).await.unwrap();
+    site.arrives("INBOX", "b@carrier.test", NOTICE).await;
+    let last = site.arrives("INBOX", "c@carrier.test", NOTICE).await;
+    site.record(&last, UserMailAction::Read);
+    assert_eq!(site.ham().await, 2);
+    site.move_to(&last, "Junk").await;
+    assert_eq!(site.ham().await, 0, "a new report counts");
+}
+
+#[tokio::test]
+async fn mail_behind_a_backlog_is_learnt_before_it_is_expunged() {
+    let site = Site::new().await;
+    let old = site.arrives("INBOX", "a@once.test", "hello").await;
+    let upload = site.front.texts("INBOX").await.remove(0);
+    for _ in 0..250 {
+        site.append("INBOX", &upload).await;
+    }
+    let first = site.arrives("INBOX", "a@carrier.test", NOTICE).await;
+    let second = site.arrives("INBOX", "b@carrier.test", NOTICE).await;
+    site.trainer.flush().await;
+    site.record(&old, UserMailAction::Read);
+    site.expunge(&first).await;
+    site.expunge(&second).await;
+    assert_eq!(site.ham().await, 2);
+}
+
+#[tokio::test]
 async fn withdrawn_report_lets_the_sender_count_again() {
     let site = Site::new().await;
     let first = site.arrives("INBOX", "a@shop2.test", "offer").await;
