@@ -113,7 +113,11 @@ mod tests {
             ("a@news.bank.test", "bank.test", Some("bank.test")),
             ("a@bank.test", "other.test", None),
             ("A@gmail.com", "gmail.com", Some("a@gmail.com")),
-            ("a@live.xyz", "live.xyz", Some("live.xyz")),
+            ("a@t-online.de", "t-online.de", Some("a@t-online.de")),
+            ("a@yahoo.com.mx", "yahoo.com.mx", Some("a@yahoo.com.mx")),
+            ("a@live.com.au", "live.com.au", Some("a@live.com.au")),
+            ("a@live.tv", "live.tv", Some("live.tv")),
+            ("a@yahoo.xyz", "yahoo.xyz", Some("yahoo.xyz")),
         ] {
             let prefix =
                 format!("Authentication-Results: mx.test; dkim=pass header.d={signer}\r\n");

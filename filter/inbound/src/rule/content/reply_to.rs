@@ -14,22 +14,29 @@ const REPLY_TO_FREEMAIL: SpamScore = SpamScore(30);
 /// Free providers with a domain in many countries.
 const FREE_BRANDS: &[&str] = &["aol", "gmx", "hotmail", "live", "outlook", "yahoo", "yandex"];
 
-/// Domains that those providers are known to own. Anybody can register their names elsewhere.
-const FREE_BRAND_DOMAINS: &str = "aol.co.uk aol.com aol.de aol.fr gmx.at gmx.ch gmx.com gmx.de \
-    gmx.fr gmx.net hotmail.be hotmail.ca hotmail.co.uk hotmail.com hotmail.de hotmail.es \
-    hotmail.fr hotmail.it hotmail.nl live.be live.ca live.co.uk live.com live.de live.fr live.it \
-    live.nl outlook.com outlook.de outlook.es outlook.fr outlook.it outlook.jp yahoo.ca \
-    yahoo.co.in yahoo.co.jp yahoo.co.uk yahoo.com yahoo.com.au yahoo.com.br yahoo.de yahoo.es \
-    yahoo.fr yahoo.it yandex.com yandex.ru";
+/// Those of the brands that are no word or acronym, so that a country's domain is the provider's.
+const COINED_BRANDS: &[&str] = &["hotmail", "yahoo", "yandex"];
 
-/// Other free providers, separated by spaces.
-const FREE_DOMAINS: &str = "126.com 163.com accountant.com aim.com aliyun.com bk.ru \
-    consultant.com daum.net email.com europe.com financier.com foxmail.com gmail.com \
-    googlemail.com hanmail.net icloud.com inbox.lv inbox.ru laposte.net libero.it list.ru \
-    mail.com mail.ru me.com msn.com naver.com onet.pl pm.me post.com proton.me protonmail.com \
-    qq.com rambler.ru rediffmail.com rocketmail.com seznam.cz sina.com tuta.com tuta.io \
-    tutamail.com tutanota.com ukr.net usa.com web.de wp.pl ya.ru yeah.net ymail.com zoho.com \
-    zohomail.com zohomail.eu";
+/// Suffixes under which Microsoft has `live`, `outlook` or both. Others may belong to anybody.
+const MICROSOFT_SUFFIXES: &str = "at be ca cl cn co.id co.il co.nz co.th co.uk co.za com com.ar \
+    com.au com.br com.mx com.my com.pt com.sg com.tr com.vn cz de dk es fi fr hk hu ie in it jp kr \
+    lv my nl no ph pt ru sa se sg sk";
+
+/// Other free providers and large consumer ISPs, separated by spaces.
+const FREE_DOMAINS: &str = "126.com 139.com 163.com a1.net abv.bg accountant.com aim.com alice.it \
+    aliyun.com aol.co.uk aol.com aol.de aol.fr aon.at arcor.de att.net bbox.fr bellsouth.net \
+    bigpond.com bk.ru bluewin.ch bol.com.br btinternet.com centrum.cz charter.net comcast.net \
+    consultant.com cox.net daum.net docomo.ne.jp email.com email.cz europe.com ezweb.ne.jp \
+    fastmail.com financier.com foxmail.com free.fr freemail.hu freenet.de gmail.com gmx.at gmx.ch \
+    gmx.co.uk gmx.com gmx.de gmx.es gmx.eu gmx.fr gmx.li gmx.net gmx.us googlemail.com hanmail.net \
+    icloud.com inbox.lv inbox.ru interia.pl kpnmail.nl laposte.net libero.it list.ru mac.com \
+    mail.com mail.de mail.ru mailbox.org me.com msn.com nate.com naver.com neuf.fr o2.pl onet.pl \
+    online.de op.pl optusnet.com.au orange.fr pm.me post.com posteo.de posteo.net proton.me \
+    protonmail.ch protonmail.com qq.com rambler.ru rediffmail.com rocketmail.com rogers.com sapo.pt \
+    sbcglobal.net seznam.cz sfr.fr shaw.ca sina.com skynet.be sohu.com t-online.de \
+    telenet.be terra.com.br tim.it tiscali.it tuta.com tuta.io tutamail.com tutanota.com \
+    tutanota.de ukr.net uol.com.br usa.com verizon.net virgilio.it wanadoo.fr web.de \
+    wp.pl xtra.co.nz ya.ru yeah.net ymail.com ziggo.nl zoho.com zohomail.com zohomail.eu";
 
 /// Ways to write a million or a large round number.
 const LARGE_SUMS: &[&str] = &[
@@ -132,12 +139,18 @@ fn has_same_local_part(one: &HeaderAddress, other: &HeaderAddress) -> bool {
 /// Like [`is_free_provider`], but not for a domain that merely has a provider's name. Use this
 /// where a free provider's mail has an advantage.
 pub(crate) fn is_known_free_provider(domain: &str) -> bool {
-    FREE_DOMAINS.split(' ').chain(FREE_BRAND_DOMAINS.split(' ')).any(|free| free == domain)
+    let (brand, suffix) = domain.split_once('.').unwrap_or_default();
+    let country = suffix.strip_prefix("co.").or(suffix.strip_prefix("com.")).unwrap_or(suffix);
+    match brand {
+        "live" | "outlook" => MICROSOFT_SUFFIXES.split(' ').any(|known| known == suffix),
+        _ if COINED_BRANDS.contains(&brand) => suffix == "com" || country.len() == 2,
+        _ => FREE_DOMAINS.contains(domain) && FREE_DOMAINS.split(' ').any(|free| free == domain),
+    }
 }
 
 /// True if anybody can get an address in this lower-case domain.
 pub(crate) fn is_free_provider(domain: &str) -> bool {
     let brand = domain.split('.').next().unwrap_or_default();
     (FREE_BRANDS.contains(&brand) && organisation(domain) == domain)
-        || (FREE_DOMAINS.contains(domain) && FREE_DOMAINS.split(' ').any(|free| free == domain))
+        || is_known_free_provider(domain)
 }
