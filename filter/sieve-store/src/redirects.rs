@@ -13,6 +13,10 @@ use crate::{ScriptSelection, SettingProblem, SieveError, SieveSnapshot, SieveSto
 /// all of them anyway.
 const REDIRECT_LOOKUPS_MAX: usize = 100;
 
+/// Replacement for a `redirect` that does not compile. Sieve accepts this address, but its domain is
+/// invalid (RFC 5321 §4.1.2), so delivery refuses it: the user keeps the mail, and gets a notice.
+const REFUSED_REDIRECT: &[u8] = b"redirect \"mistyped-address@-.invalid\"; # was: ";
+
 /// New `redirect` commands for which a script is refused. Other faulty ones cause a warning.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refuse {
@@ -179,7 +183,7 @@ impl SieveStore {
     }
 }
 
-/// Turns each line that has an error, and is nothing but a `redirect`, into `keep` and a comment.
+/// Puts [`REFUSED_REDIRECT`] before each line that has an error, and is nothing but a `redirect`.
 pub(crate) fn without_invalid_redirects(text: &[u8], errors: &[Diagnostic]) -> Vec<u8> {
     let mut mended = Vec::with_capacity(text.len());
     for (line, number) in text.split_inclusive(|byte| *byte == b'\n').zip(1..) {
@@ -188,7 +192,7 @@ pub(crate) fn without_invalid_redirects(text: &[u8], errors: &[Diagnostic]) -> V
         if target.is_some_and(|target| !target.contains(&b'"'))
             && errors.iter().any(|error| error.line == number)
         {
-            mended.extend_from_slice(b"keep; # invalid: ");
+            mended.extend_from_slice(REFUSED_REDIRECT);
         }
         mended.extend_from_slice(line);
     }

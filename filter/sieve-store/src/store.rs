@@ -193,7 +193,7 @@ impl SieveStore {
     /// Like [`SieveStore::put`], for a client that saves a script by deleting and uploading it, as
     /// SOGo does. A refusal would leave the user without filters, so a `redirect` that the site
     /// forbids is only a warning. Delivery does not carry it out. SOGo also lets users type anything
-    /// as a target, so an invalid `redirect` on a line of its own is stored as `keep`.
+    /// as a target, so an invalid `redirect` on a line of its own becomes one that delivery refuses.
     pub async fn put_after_delete(
         &self,
         account: AccountId,

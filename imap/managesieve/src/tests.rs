@@ -287,7 +287,7 @@ async fn a_forbidden_redirect_only_warns_after_the_script_was_deleted() {
 }
 
 #[tokio::test]
-async fn an_invalid_redirect_becomes_keep_after_the_script_was_deleted() {
+async fn an_invalid_redirect_is_replaced_after_the_script_was_deleted() {
     let server = Server::new().await;
     let conversation = r#"C: DELETESCRIPT "sogo"
         S: NO (NONEXISTENT) ...
@@ -298,8 +298,8 @@ async fn an_invalid_redirect_becomes_keep_after_the_script_was_deleted() {
         C: PUTSCRIPT "sogo" "redirect \"nobody\";"
         S: OK (WARNINGS) "line 1: invalid address ...
         C: GETSCRIPT "sogo"
-        S: {35}
-        S: keep; # invalid: redirect "nobody";
+        S: {64}
+        S: redirect "mistyped-address@-.invalid"; # was: redirect "nobody";
         S: OK ..."#;
     server.logged_in().await.play(conversation).await;
 }

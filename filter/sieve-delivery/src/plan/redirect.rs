@@ -89,8 +89,9 @@ impl Planner<'_> {
         for (action, address) in asked {
             let script = (!self.is_users(action)).then_some(action.chain_index);
             let count = counts.entry(script).or_insert(0);
-            *count += 1;
-            let checked = match self.check(action, address, &original).await? {
+            let checked = self.check(action, address, &original).await?;
+            *count += u64::from(checked.is_ok());
+            let checked = match checked {
                 Ok(_) if *count > max => Err(Refusal::Fault(format!(
                     "a message may be forwarded to at most {max} targets in total"
                 ))),

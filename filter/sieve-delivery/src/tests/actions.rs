@@ -262,6 +262,25 @@ async fn redirect_beyond_the_limit_spares_the_other_actions() {
 }
 
 #[tokio::test]
+async fn mistyped_redirect_causes_a_notice_and_does_not_count_towards_the_limit() {
+    let targets = ["1@remote.test", "2@remote.test", "3@remote.test", "4@remote.test"];
+    let redirects = targets.map(|target| format!(r#"redirect "{target}";"#)).concat();
+    for (filing, expected) in [("", (2, 0)), (r#"fileinto "Archive";"#, (1, 1))] {
+        let rig = Rig::new().await;
+        let text = format!("require \"fileinto\";\nredirect \"a typo\";\n{redirects}{filing}");
+        let account = rig.id(A).await;
+        let saved = rig.store.put_after_delete(account, "sogo", text.as_bytes()).await.unwrap();
+        let script = ScriptRef::Id(saved.id);
+        rig.store.activate(account, Some(script), None).await.unwrap();
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued().await, targets);
+        assert!(rig.inbox().await.concat().contains("the address is invalid"));
+        let counts = (rig.count(A, "INBOX").await, rig.count(A, "Archive").await);
+        assert_eq!(counts, expected, "one copy, one notice");
+    }
+}
+
+#[tokio::test]
 async fn hourly_limit_keeps_mail_and_spares_local_targets_and_site_scripts() {
     let rig = Rig::new().await;
     let node = rig.node_with(SieveConfig { recipients_per_hour: 3, ..SieveConfig::default() });
