@@ -53,7 +53,12 @@ pub(super) fn limited_scopes<'a>(
             Cause::Mailbox => {
                 // A 421, or a reply to the data, is the result of every recipient.
                 let is_own = results.results.iter().filter(|other| *other == result).count() == 1;
-                let is_named = is_own || words(reply).any(|word| word == *mailbox);
+                // Several RCPT commands can also get the same reply, as from Gmail. A mailbox
+                // status (RFC 3463 §3.3) that names nobody is taken for that.
+                let is_for_each = status.status.starts_with("4.2.")
+                    && !reply.starts_with("421")
+                    && !words(reply).any(|word| mail.mailboxes.contains(&word));
+                let is_named = is_own || is_for_each || words(reply).any(|word| word == *mailbox);
                 is_named.then(|| Subject::Mailbox(mailbox.clone()))
             }
         };

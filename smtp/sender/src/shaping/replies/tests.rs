@@ -155,6 +155,21 @@ fn reply_for_all_recipients_pauses_only_the_mailbox_that_it_names() {
     let named = "421 4.7.1 Messages to r1@remote.test deferred due to excessive volume.";
     assert_eq!(paused(named, 3), "delivery to r1@remote.test");
     assert_eq!(paused("421 4.7.1 This mailbox gets too much mail", 3), "");
+    assert_eq!(paused("421 4.2.1 This mailbox gets too much mail", 3), "");
+    assert_eq!(paused("451 4.7.1 Ratelimit \"to\" exceeded", 3), "");
+    assert_eq!(
+        paused("450 4.2.1 r1@remote.test gets too much mail", 3),
+        "delivery to r1@remote.test"
+    );
+}
+
+#[test]
+fn same_mailbox_status_for_two_recipients_pauses_each() {
+    let reply = "450 4.2.1 The user you are trying to contact is receiving mail too quickly.";
+    assert_eq!(
+        paused(reply, 2),
+        ["delivery to r0@remote.test", "delivery to r1@remote.test"].concat()
+    );
 }
 
 #[test]
