@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::{
-    Config, ConfigError, ConfigProblems, DEFAULT_DATA_DIR, Environment,
+    ConfigError, ConfigProblems, ConfigSource, DEFAULT_DATA_DIR, Environment,
     declaration::settings,
     oauth::origin,
     reader::ConfigReader,
@@ -56,8 +56,7 @@ impl AdminSocketConfig {
     /// Fails if the file cannot be read, or if an error may affect the socket path: a guessed path
     /// could belong to another server.
     pub fn find(path: &Path) -> Result<AdminSocketConfig, ConfigError> {
-        let environment = Environment::of_process();
-        let (path, text) = Config::read(path, &environment)?;
+        let ConfigSource { path, text, environment } = ConfigSource::load(path)?;
         Ok(AdminSocketConfig::from_text(&text, &path, &environment)?)
     }
 
@@ -66,8 +65,8 @@ impl AdminSocketConfig {
         path: &Path,
         environment: &Environment,
     ) -> Result<AdminSocketConfig, ConfigProblems> {
-        let problems = match Config::parse_with(text, path, environment) {
-            Ok(config) => {
+        let problems = match ConfigSource::new(text, path, environment).local_config() {
+            Ok((config, _)) => {
                 return Ok(AdminSocketConfig { path: config.admin.socket, problems: None });
             }
             Err(problems) => problems,

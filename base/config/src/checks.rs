@@ -195,7 +195,7 @@ pub fn smtp_masters(config: &Config, login: &TableReader<'_, '_>) {
         let mut masters = config.login.masters.iter();
         if !masters.any(|master| master.to_lowercase() == entry.to_lowercase()) {
             let text = format!("login.smtp_masters has {entry}: list it in login.masters too");
-            login.reader.report(login.line_of("smtp_masters"), text);
+            login.reader.report_conflict(login.line_of("smtp_masters"), text);
         }
     }
 }
@@ -230,8 +230,9 @@ fn console(config: &Config, admin: &TableReader<'_, '_>) {
     }
     let has_client = (config.oauth.as_ref()).is_some_and(|oauth| oauth.webmail.is_some());
     if config.admin.single_sign_on_url.is_some() && !has_client {
-        let text = "needs a client registered at the identity provider: add [oauth.webmail]";
-        report("single_sign_on_url", text);
+        let text = "admin.single_sign_on_url needs a client registered at the identity provider: \
+                    add [oauth.webmail]";
+        admin.reader.report_conflict(admin.line_of("single_sign_on_url"), text);
     }
 }
 
@@ -389,7 +390,7 @@ fn check_memory(
         section.full_key("memory_max"),
     );
     let line = section.line_of(name).or_else(|| section.line_of("memory_max"));
-    section.reader.report(line, text);
+    section.reader.report_conflict(line, text);
 }
 
 /// Checks that no connection limit exceeds the overall limit that contains it. Such a limit would
@@ -415,7 +416,7 @@ pub fn connections(connections: &ConnectionsConfig, section: &TableReader<'_, '_
                 whole.1,
                 whole.0
             );
-            section.reader.report(section.line_of(part.0), text);
+            section.reader.report_conflict(section.line_of(part.0), text);
         }
     }
 }

@@ -20,18 +20,19 @@ use crate::{
 const PREFIX: &str = "MAILROOK__";
 
 /// Environment variables that set settings.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Environment {
     /// Sorted so that a table precedes its keys, and indexes ascend.
     pub(crate) variables: Vec<Variable>,
 }
 
 /// Variable with the prefix of settings.
+#[derive(Clone)]
 pub(crate) struct Variable {
     pub name: String,
     /// Lower-case keys and indexes.
     pub path: Vec<String>,
-    value: OsString,
+    pub value: OsString,
 }
 
 impl Environment {
@@ -162,6 +163,30 @@ impl Variable {
     }
 }
 
+/// Sets a site setting in `document`, unless the node sets it. All that it adds gets the offset `at`.
+pub(crate) fn apply_site_setting<'t>(
+    document: &mut DeTable<'t>,
+    (name, text): (&str, &'t str),
+    at: usize,
+) -> Result<(), String> {
+    let (parent, key) = name.rsplit_once('.').unwrap_or(("", name));
+    let mut table = document;
+    for part in parent.split_terminator('.') {
+        let empty = located(DeValue::Table(DeTable::new()), at);
+        // Any other value is reported when the table is read.
+        let DeValue::Table(inner) = table.entry(located_key(part, at)).or_insert(empty).get_mut()
+        else {
+            return Ok(());
+        };
+        table = inner;
+    }
+    if ![Some(key), former_name(parent, key)].iter().flatten().any(|key| table.contains_key(*key)) {
+        let value = DeValue::parse(text).map_err(|_| format!("{name}: the value is not TOML"))?;
+        table.insert(located_key(key, at), located(value.into_inner(), at));
+    }
+    Ok(())
+}
+
 fn variable_name(path: &str) -> String {
     format!("{PREFIX}{}", path.replace('.', "__").to_uppercase())
 }
@@ -183,7 +208,7 @@ fn declared_paths() -> Vec<String> {
 }
 
 /// Finds a setting by its current or former name.
-fn find_setting(table: &str, key: &str) -> Option<&'static Setting> {
+pub(crate) fn find_setting(table: &str, key: &str) -> Option<&'static Setting> {
     let tables = SettingTable::all().iter().filter(|it| it.name == table);
     let mut settings = tables.flat_map(|it| it.settings.iter());
     settings.find(|setting| setting.key == key || former_name(table, setting.key) == Some(key))
@@ -201,7 +226,7 @@ fn table_kind(name: &str) -> Option<TableKind> {
 
 /// Reads `text` as TOML, a bare string or a comma-separated list: the first that the setting
 /// accepts. If it accepts none, returns the one that gives the most helpful error.
-fn parse_value<'t>(setting: &Setting, text: &'t str) -> Result<DeValue<'t>, String> {
+pub(crate) fn parse_value<'t>(setting: &Setting, text: &'t str) -> Result<DeValue<'t>, String> {
     let (typed, text) = match DeValue::parse(text).map(Spanned::into_inner) {
         Ok(value @ (DeValue::Array(_) | DeValue::Table(_))) => return Ok(value),
         Ok(DeValue::String(unquoted)) => (None, unquoted.into_owned()),

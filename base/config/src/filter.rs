@@ -211,7 +211,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> SpamFilterConfig {
              mail that is not classified as spam; set it to {} or more",
             filter.spam_threshold, filter.spam_threshold
         );
-        section.reader.report(section.line_of("reject_threshold"), text);
+        section.reader.report_conflict(section.line_of("reject_threshold"), text);
     }
     filter
 }

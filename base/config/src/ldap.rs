@@ -304,7 +304,7 @@ fn has_required_keys(section: &TableReader<'_, '_>) -> bool {
     for (name, remedy) in REQUIRED {
         if section.line_of(name).is_none() {
             let text = format!("{} is missing: {remedy}", section.full_key(name));
-            section.reader.report(None, text);
+            section.reader.report_conflict(None, text);
             complete = false;
         }
     }

@@ -6,6 +6,8 @@
 //! - `reader` walks the document and reports each unknown key with its line and the closest valid
 //!   name; `syntax_errors` and `key_locations` build the messages.
 //! - `environment` merges `MAILROOK__…` variables into the document.
+//! - `site` defines the settings that the cluster stores; `source` merges them in, and `adoption`
+//!   takes them out of a file.
 //! - `value` parses sizes, durations and addresses.
 //! - `checks` detects conflicts between settings.
 //!
@@ -15,6 +17,7 @@
 
 mod acme;
 mod admin;
+mod adoption;
 mod backup;
 mod checks;
 mod connections;
@@ -42,8 +45,10 @@ mod route_shaping;
 mod search;
 mod shared_settings;
 mod sieve;
+mod site;
 mod smtp;
 mod smtp_client;
+mod source;
 mod store;
 mod submission;
 mod syntax_errors;
@@ -52,10 +57,11 @@ mod value;
 mod web;
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
+use mailrook_dns::dns_list::masked_zone;
 use mailrook_net::CertificateFiles;
 use mailrook_types::{Domain, NodeRole};
 use serde::Serialize;
@@ -63,6 +69,7 @@ use thiserror::Error;
 
 pub use acme::AcmeConfig;
 pub use admin::{AdminConfig, AdminSocketConfig};
+pub use adoption::Adoption;
 pub use backup::{BackupConfig, DayTime};
 pub use connections::{ConnectionsConfig, LoginConfig, NetworkSetting};
 pub use declaration::{AgreementScope, Setting, SettingTable, TableKind, TakesEffect};
@@ -92,7 +99,7 @@ pub use outgoing::{
     MailRouteTlsConfig, OutgoingConfig,
 };
 pub use reader::ConfigProblems;
-use reader::{ConfigReader, TableReader};
+use reader::TableReader;
 pub use relay::{DEFAULT_SPOOL, LocalMailConfig, RelayConfig, spool_path};
 pub use reports::ReportsConfig;
 pub use rewrite::{RewriteConfig, RewriteScope};
@@ -100,8 +107,10 @@ pub use route_shaping::{MailRouteSender, MailRouteShaping, MessageRate};
 pub use search::SearchConfig;
 pub use shared_settings::SharedSettings;
 pub use sieve::{SieveConfig, parse_time_zone};
+pub use site::{SiteSettingChange, SiteSettings};
 pub use smtp::{BareNewlineConfig, SmtpConfig};
 pub use smtp_client::{ClientPattern, ClientPreset, SigningDomain, SmtpClientConfig};
+pub use source::{ConfigSource, LocalOrigin};
 pub use store::{ClusterConfig, StoreConfig};
 pub use submission::{AuthorPolicyConfig, SubmissionConfig};
 pub use system_name::system_name;
@@ -116,9 +125,6 @@ pub const DEFAULT_PATH: &str = "/etc/mailrook/mailrook.toml";
 
 /// Default data directory.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/mailrook";
-
-/// Maximum size of the configuration file; guards against a wrong path.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -245,35 +251,10 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Reads and validates a configuration file, with the overrides of the environment.
+    /// Reads and validates a configuration file, with the overrides of the environment. The result
+    /// lacks the site settings: see [`ConfigSource`].
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        let environment = Environment::of_process();
-        let (path, text) = Config::read(path, &environment)?;
-        Ok(Config::parse_with(&text, &path, &environment)?)
-    }
-
-    fn read(path: &Path, environment: &Environment) -> Result<(PathBuf, String), ConfigError> {
-        let at_fault = |error| ConfigError::Read { path: path.to_owned(), error };
-        let path = std::path::absolute(path).map_err(at_fault)?;
-        let mut bytes = Vec::new();
-        let file = match fs::File::open(&path) {
-            Err(error)
-                if error.kind() == io::ErrorKind::NotFound && environment.replaces(&path) =>
-            {
-                return Ok((path, String::new()));
-            }
-            opened => opened.map_err(at_fault)?,
-        };
-        io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut bytes)
-            .map_err(at_fault)?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            let large = format!("the file has more than {FILE_BYTES_MAX} bytes; check the path");
-            return Err(at_fault(io::Error::new(io::ErrorKind::FileTooLarge, large)));
-        }
-        match String::from_utf8(bytes) {
-            Ok(text) => Ok((path, text)),
-            Err(error) => Err(ConfigProblems::not_utf8(&path, &error).into()),
-        }
+        Ok(ConfigSource::load(path)?.local_config()?.0)
     }
 
     /// Parses and validates `text`. `path` appears in error messages, and relative paths are
@@ -288,14 +269,15 @@ impl Config {
         path: &Path,
         environment: &Environment,
     ) -> Result<Config, ConfigProblems> {
-        let folder = path.parent().unwrap_or(Path::new("/"));
-        let reader = ConfigReader::new(text, folder).with_environment(environment);
-        let config = reader.document().and_then(|document| read(&reader.root(&document)));
-        let problems = reader.into_problems();
-        match config {
-            Some(config) if problems.is_empty() => Ok(config),
-            _ => Err(ConfigProblems { file: path.display().to_string(), problems }),
+        ConfigSource::new(text, path, environment).config(&SiteSettings::default())
+    }
+
+    /// Returns the configuration as it may be shown, without the keys of DNS lists.
+    pub fn masked(mut self) -> Config {
+        for list in &mut self.filter.list {
+            list.zone = masked_zone(&list.zone);
         }
+        self
     }
 
     /// Returns warnings about settings that are valid but probably unintended.

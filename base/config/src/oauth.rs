@@ -302,7 +302,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
     }
     if keys.trust_email && keys.account_claim != EMAIL {
         let text = "oauth.trust_email requires account_claim = \"email\"; remove one of them";
-        section.reader.report(section.line_of("trust_email"), text);
+        section.reader.report_conflict(section.line_of("trust_email"), text);
     }
     let source = if uses_jwks(section)? {
         let why = "without it, tokens issued for other services would be accepted; set it to the \"aud\" \
@@ -348,7 +348,7 @@ fn jwks(keys: &OauthKeys, section: &TableReader<'_, '_>) -> JwksConfig {
             "oauth.jwks_keep is {jwks_keep}, but jwks_refresh is {jwks_refresh}: keys would \
              expire before they are reloaded; set jwks_keep to at least jwks_refresh"
         );
-        section.reader.report(section.line_of("jwks_keep"), text);
+        section.reader.report_conflict(section.line_of("jwks_keep"), text);
     }
     let source = match (keys.jwks_file.clone(), keys.jwks_url.clone()) {
         (Some(jwks_file), _) => JwksSourceConfig::File { jwks_file },
@@ -382,7 +382,7 @@ fn require(section: &TableReader<'_, '_>, name: &str, why: &str) -> Option<()> {
         return Some(());
     }
     let text = format!("{} is missing: {why}", section.full_key(name));
-    section.reader.report(None, text);
+    section.reader.report_conflict(None, text);
     None
 }
 
@@ -403,7 +403,7 @@ fn require_purpose(section: &TableReader<'_, '_>, any_audience: bool) -> Option<
             "oauth.any_audience cannot be combined with audience or scope; remove one or the other",
         ),
     };
-    section.reader.report(line, text);
+    section.reader.report_conflict(line, text);
     None
 }
 
@@ -434,7 +434,7 @@ fn uses_jwks(section: &TableReader<'_, '_>) -> Option<bool> {
         if there.is_empty() && name.starts_with("client_") {
             text += ", or move it to [oauth.webmail] for single sign-on";
         }
-        section.reader.report(section.line_of(name), text);
+        section.reader.report_conflict(section.line_of(name), text);
     }
     Some(from_keys)
 }

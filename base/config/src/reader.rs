@@ -6,7 +6,8 @@ use std::{cell::RefCell, fmt, path::Path, string::FromUtf8Error};
 use toml::de::{DeTable, DeValue};
 
 use super::{
-    environment::{Environment, Variable},
+    SiteSettings,
+    environment::{Environment, Variable, apply_site_setting},
     former_keys::former_name,
     key_locations, syntax_errors,
 };
@@ -22,10 +23,12 @@ const CLUSTER_WIDE: [&str; 4] = ["auto_rebalance", "heal_after", "preferred_zone
 pub struct ConfigProblem {
     /// Line number, starting at 1; `None` for a missing setting or a variable.
     pub line: Option<usize>,
-    /// Environment variable that caused the error.
+    /// Origin of the value if that is not the file: a variable, or the site settings.
     pub variable: Option<String>,
     /// Description and suggested fix.
     pub message: String,
+    /// True if a site setting could resolve the error.
+    pub is_conflict: bool,
 }
 
 /// All errors of an invalid configuration.
@@ -52,6 +55,7 @@ impl ConfigProblems {
                 line: Some(1 + valid.iter().filter(|byte| **byte == b'\n').count()),
                 variable: None,
                 message: message.to_owned(),
+                is_conflict: false,
             }],
         }
     }
@@ -81,6 +85,8 @@ pub struct ConfigReader<'t> {
     text: &'t str,
     /// Overrides of the text. Each counts as one more byte and one more line behind it.
     variables: &'t [Variable],
+    /// Values for keys that are not set. Together, they count as one more variable.
+    site: Option<&'t SiteSettings>,
     /// Byte offsets of the line ends.
     line_ends: Vec<usize>,
     /// Base directory for relative paths.
@@ -107,6 +113,7 @@ impl<'t> ConfigReader<'t> {
         ConfigReader {
             text,
             variables: &[],
+            site: None,
             line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
             folder,
             problems: RefCell::default(),
@@ -118,6 +125,12 @@ impl<'t> ConfigReader<'t> {
     /// Lets the environment override the text.
     pub fn with_environment(mut self, environment: &'t Environment) -> ConfigReader<'t> {
         self.variables = &environment.variables;
+        self
+    }
+
+    /// Lets the site settings supply what neither the text nor the environment sets.
+    pub fn with_site_settings(mut self, site: &'t SiteSettings) -> ConfigReader<'t> {
+        self.site = Some(site);
         self
     }
 
@@ -143,6 +156,12 @@ impl<'t> ConfigReader<'t> {
     fn overridden(&self, mut document: DeTable<'t>) -> DeTable<'t> {
         for (at, variable) in (self.text.len() + 1..).zip(self.variables) {
             if let Err(message) = variable.apply(&mut document, at) {
+                self.report(Some(self.line(at)), message);
+            }
+        }
+        let at = self.text.len() + 1 + self.variables.len();
+        for setting in self.site.into_iter().flat_map(SiteSettings::iter) {
+            if let Err(message) = apply_site_setting(&mut document, setting, at) {
                 self.report(Some(self.line(at)), message);
             }
         }
@@ -185,9 +204,9 @@ impl<'t> ConfigReader<'t> {
         problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
         for problem in &mut problems {
             let index = problem.line.and_then(|line| line.checked_sub(first_variable));
-            if let Some(variable) = index.and_then(|index| self.variables.get(index)) {
+            if let Some(variable) = index.map(|index| self.variables.get(index)) {
                 problem.line = None;
-                problem.variable = Some(variable.name.clone());
+                problem.variable = Some(variable.map_or("site settings", |it| &it.name).to_owned());
             }
         }
         problems
@@ -195,11 +214,17 @@ impl<'t> ConfigReader<'t> {
 
     /// Records an error.
     pub fn report(&self, line: Option<usize>, message: impl Into<String>) {
-        self.problems.borrow_mut().push(ConfigProblem {
-            line,
-            variable: None,
-            message: message.into(),
-        });
+        self.record(line, message.into(), false);
+    }
+
+    /// Records an error that involves a site setting which the file may leave to the cluster.
+    pub fn report_conflict(&self, line: Option<usize>, message: impl Into<String>) {
+        self.record(line, message.into(), true);
+    }
+
+    fn record(&self, line: Option<usize>, message: String, is_conflict: bool) {
+        let problem = ConfigProblem { line, variable: None, message, is_conflict };
+        self.problems.borrow_mut().push(problem);
     }
 
     fn line(&self, at: usize) -> usize {

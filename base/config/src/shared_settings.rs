@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, path::Path};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::{Config, ListenAddress, SettingTable, TableKind};
+use crate::{Config, ListenAddress, SettingTable, TableKind, site::has_url_secret};
 
 /// Smallest valid configuration, which supplies the defaults.
 const MINIMAL: &str = "hostname = 'mail.invalid'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n";
@@ -66,7 +66,7 @@ impl SharedSettings {
             let is_public = name == "filter.list" && zones.all(|zone| PUBLIC_ZONES.contains(&zone));
             if (WITHHELD.contains(&name.as_str()) && !is_unset && !is_public)
                 || config.cluster.may_differ.contains(&name)
-                || has_url_secret(&value)
+                || is_secret(&value)
             {
                 self.withheld.insert(name);
                 continue;
@@ -82,6 +82,12 @@ impl SharedSettings {
             }
         }
     }
+}
+
+/// Tables are left to their keys.
+fn is_secret(value: &Value) -> bool {
+    let is_table = value.is_table() || value.get(0).is_some_and(Value::is_table);
+    !is_table && has_url_secret(value)
 }
 
 fn to_table(config: &Config) -> Table {
@@ -110,15 +116,6 @@ fn table_shares(table: &SettingTable, name: &str) -> bool {
         setting.must_agree.is_some()
             && (name == table.name || key.is_some_and(|key| is_whole || key == setting.key))
     })
-}
-
-/// True for a URL with user information or a query (RFC 3986 §3.2.1, §3.4).
-fn has_url_secret(value: &Value) -> bool {
-    match value {
-        Value::String(text) => text.contains("://") && text.contains(['@', '?']),
-        Value::Array(values) => values.iter().any(has_url_secret),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

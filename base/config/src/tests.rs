@@ -1,6 +1,6 @@
 //! Checks of the reports about mistakes, word by word, and of the example.
 
-use std::{path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -664,7 +664,7 @@ fn a_file_of_another_kind_is_bounded() {
 fn a_file_that_is_too_large_is_refused_and_not_cut() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("mailrook.toml");
-    let comments = "# nothing\n".repeat(FILE_BYTES_MAX as usize / 10 + 1);
+    let comments = "# nothing\n".repeat(source::FILE_BYTES_MAX as usize / 10 + 1);
     fs::write(&path, comments).unwrap();
     let error = Config::load(&path).unwrap_err().to_string();
     assert!(error.contains("more than 1048576 bytes"), "{error}");

@@ -148,6 +148,8 @@ features! {
     AddressSettings = 16, "publishing every address in a node's configuration";
     QueuedJunk = 16, "keeping queued mail in Junk by an enforced rule";
     PasswordSetters = 16, "recording that a lesser role has set a password";
+    SiteSettings = 16, "storing site settings in the cluster";
+    PlacementByBytes = 16, "moving replicas away from full disks";
 }
 
 impl Feature {

@@ -152,7 +152,7 @@ fn only_the_default_file_is_optional() {
     let set = environment("HOSTNAME=m.test");
     assert!(set.replaces(Path::new(DEFAULT_PATH)));
     assert!(!environment("").replaces(Path::new(DEFAULT_PATH)));
-    assert!(Config::read(Path::new("/nowhere/m.toml"), &set).is_err());
+    assert!(crate::ConfigSource::load_with(Path::new("/nowhere/m.toml"), set).is_err());
 }
 
 #[test]
