@@ -29,6 +29,8 @@ services:
       # The whole directory, so that the server sees replaced certificates and secrets.
       - ./config:/etc/mailrook:ro,z
     restart: unless-stopped
+    # By default, Docker never rotates the log. Podman refuses the driver `local`, which would.
+    logging: { driver: json-file, options: { max-size: 20m, max-file: "5" } }
     # Time to transfer leaderships and finish deliveries.
     stop_grace_period: 2m
     # The server sizes its caches from this limit. The minimum is 512m.

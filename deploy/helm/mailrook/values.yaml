@@ -51,6 +51,7 @@ service:
 
 # Mailrook replicates its data, so local volumes suffice.
 persistence:
+  # Applies only to new claims. To change it, see docs/guides/operations/kubernetes.md.
   size: 20Gi
   storageClass: ""
 
