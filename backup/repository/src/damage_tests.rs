@@ -141,6 +141,8 @@ fn damage_one_file(seed: u64) {
     let mut path = site.folder().join(kind);
     if path.is_dir() {
         let mut files = files(&path);
+        // The loss of this hint is no damage.
+        files.retain(|file| !file.to_string_lossy().ends_with("-by-group"));
         path = files.swap_remove(numbers.below(files.len() as u64) as usize);
     }
     match seed as usize / KINDS.len() % 3 {

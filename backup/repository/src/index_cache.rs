@@ -59,10 +59,7 @@ impl IndexCache {
     /// Returns a pack's cached index, unless it is absent or expired.
     pub(crate) fn read(&self, pack: PackId) -> Option<Vec<u8>> {
         let path = self.path(pack);
-        let age = fs::metadata(&path).ok()?.modified().ok()?.elapsed();
-        // A modification time in the future means that the clock was wrong.
-        let is_trusted = age.is_ok_and(|age| age < TRUSTED_FOR);
-        is_trusted.then(|| fs::read(&path).ok()).flatten()
+        is_trusted(&path).then(|| fs::read(&path).ok()).flatten()
     }
 
     /// Caches the index of a pack.
@@ -72,19 +69,26 @@ impl IndexCache {
         }
     }
 
-    /// Evicts the indexes of packs that no longer exist.
+    /// Evicts the indexes of packs that no longer exist, and expired ones, whose group another
+    /// node may back up by now.
     pub(crate) fn retain(&self, stored: &HashSet<PackId>) {
         let Ok(files) = fs::read_dir(&self.0) else {
             return;
         };
         for file in files.flatten() {
             let pack = file.file_name().to_str().and_then(PackId::parse);
-            if pack.is_none_or(|pack| !stored.contains(&pack)) {
+            if pack.is_none_or(|pack| !stored.contains(&pack)) || !is_trusted(&file.path()) {
                 // The next run tries again.
                 let _ = fs::remove_file(file.path());
             }
         }
     }
+}
+
+fn is_trusted(path: &Path) -> bool {
+    let modified = fs::metadata(path).and_then(|file| file.modified());
+    // A modification time in the future means that the clock was wrong.
+    modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < TRUSTED_FOR))
 }
 
 #[cfg(test)]

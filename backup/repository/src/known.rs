@@ -66,7 +66,12 @@ impl KnownObjects {
     }
 
     /// Adds the objects of a pack.
-    pub(crate) fn add(&mut self, id: PackId, index: &PackIndex) -> Result<(), BackupError> {
+    pub(crate) fn add(
+        &mut self,
+        id: PackId,
+        index: &PackIndex,
+        is_damaged: bool,
+    ) -> Result<(), BackupError> {
         let number =
             u32::try_from(self.packs.len()).expect("a repository has fewer than 2^32 packs");
         if !self.ids.insert(id) {
@@ -77,7 +82,7 @@ impl KnownObjects {
             objects: u32::try_from(index.len()).unwrap_or(u32::MAX),
             bytes: index.plain_len,
             file_len: index.file_len(),
-            is_damaged: false,
+            is_damaged,
             lasting: true,
         }));
         let entries = index.objects().map(|(id, place)| encode(id, number, place));
@@ -107,13 +112,17 @@ impl KnownObjects {
     /// Chooses the packs that new backups may reference. Excludes those in `marked`, which are due
     /// for removal, and those that the newest backup uses only sparsely according to `uses`. Live
     /// objects in excluded packs are stored again, so that the packs can be removed with the older
-    /// backups.
-    pub(crate) fn choose_lasting(&mut self, marked: &HashSet<PackId>, uses: &HashMap<PackId, u32>) {
-        let small = |pack: &KnownPack| {
-            uses.contains_key(&pack.id) && pack.bytes < PACK_BYTES as u64 / SMALL_PART
-        };
-        let small_bytes: u64 =
-            self.packs.iter().flatten().filter(|pack| small(pack)).map(|pack| pack.bytes).sum();
+    /// backups. `lengths` covers all packs, because the small ones of all groups count together.
+    pub(crate) fn choose_lasting(
+        &mut self,
+        marked: &HashSet<PackId>,
+        uses: &HashMap<PackId, u32>,
+        lengths: &HashMap<PackId, u64>,
+    ) {
+        let is_small = |bytes: &u64| *bytes < PACK_BYTES as u64 / SMALL_PART;
+        let small = |pack: &KnownPack| uses.contains_key(&pack.id) && is_small(&pack.file_len);
+        let used_lengths = uses.keys().filter_map(|pack| lengths.get(pack).copied());
+        let small_bytes: u64 = used_lengths.filter(is_small).sum();
         let join_small = small_bytes >= PACK_BYTES as u64;
         for pack in self.packs.iter_mut().flatten() {
             let used = uses.get(&pack.id);
@@ -130,6 +139,11 @@ impl KnownObjects {
             (pack.bytes * u64::from(weight)).checked_div(u64::from(pack.objects))
         };
         self.packs.iter().flatten().filter_map(used).sum()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn object_count(&self) -> u64 {
+        self.packs.iter().flatten().map(|pack| u64::from(pack.objects)).sum()
     }
 
     /// True if the pack's index has been read.

@@ -38,6 +38,7 @@ mod object_reader;
 mod object_table;
 mod omissions;
 mod pack;
+mod pack_owners;
 mod parallel;
 mod prune;
 mod rate;

@@ -13,6 +13,7 @@ use crate::{
     damage::{DamageMark, DamageMarks},
     latest::unless_damaged,
     pack::PackId,
+    pack_owners::PackOwners,
     removal::{self, Marks, REMOVAL_AFTER_MS},
     sequence,
     snapshot::PackUses,
@@ -117,7 +118,7 @@ impl Pruning<'_> {
             self.remove_snapshot(&snapshot.id)?;
             self.pruned.snapshots += 1;
         }
-        self.prune_lists(&marks, &kept_snapshots)?;
+        self.prune_lists(&marks, &kept_snapshots, snapshots.last())?;
         if let Some(log_from) = log_from {
             self.prune_logs(&kept_snapshots, log_from)?;
         }
@@ -246,10 +247,16 @@ impl Pruning<'_> {
         Ok(())
     }
 
-    /// Removes pack lists that belong to no snapshot.
-    fn prune_lists(&self, marks: &Marks, kept: &[SnapshotSummary]) -> Result<(), BackupError> {
-        let kept: HashSet<String> =
+    /// Removes pack lists that belong to no snapshot, and all lists by group but the newest.
+    fn prune_lists(
+        &self,
+        marks: &Marks,
+        kept: &[SnapshotSummary],
+        newest: Option<&SnapshotSummary>,
+    ) -> Result<(), BackupError> {
+        let mut kept: HashSet<String> =
             kept.iter().map(|snapshot| PackUses::file(&snapshot.uses)).collect();
+        kept.extend(newest.map(|newest| PackOwners::file(&newest.uses)));
         for file in self.writer.repository.storage.list("uses", "")? {
             let name = format!("uses/{}", file.name);
             // A recent list may belong to a snapshot that is being committed.

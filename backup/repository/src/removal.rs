@@ -76,13 +76,21 @@ pub(crate) fn marked_packs(repository: &Repository) -> Result<HashSet<PackId>, B
     Ok(files.iter().filter_map(|file| PackId::parse(&file.name)).collect())
 }
 
-/// Checks that none of a snapshot's packs can be removed before the snapshot is committed.
-pub(crate) fn check_lasting(repository: &Repository, uses: &PackUses) -> Result<(), BackupError> {
+/// Checks that none of a snapshot's packs can be removed before the snapshot is committed. Returns
+/// the usable packs.
+pub(crate) fn check_lasting(
+    repository: &Repository,
+    uses: &PackUses,
+) -> Result<HashSet<PackId>, BackupError> {
     let marks = marks(repository)?;
     let stored = usable_packs(repository)?;
     let lasts = |pack| {
         let marked_for = marks.age_ms.get(pack);
         stored.contains(pack) && marked_for.is_none_or(|age| *age < REMOVAL_AFTER_MS / 2)
     };
-    if uses.packs.iter().all(|(pack, _)| lasts(pack)) { Ok(()) } else { Err(BackupError::TooSlow) }
+    if uses.packs.iter().all(|(pack, _)| lasts(pack)) {
+        Ok(stored)
+    } else {
+        Err(BackupError::TooSlow)
+    }
 }

@@ -27,6 +27,22 @@ pub(crate) const INDEX_READERS: usize = 16;
 /// Readable snapshots, oldest first, and the errors of damaged ones.
 pub(crate) type SnapshotListing = (Vec<SnapshotSummary>, Vec<(SnapshotId, BackupError)>);
 
+/// The packs of a repository at one time.
+pub(crate) struct PackListing {
+    index_lengths: HashMap<PackId, u64>,
+    pub(crate) pack_lengths: HashMap<PackId, u64>,
+    damaged: HashSet<PackId>,
+}
+
+impl PackListing {
+    fn is_damaged(&self, pack: PackId, file_len: u64) -> bool {
+        // A pack that is not in the listing was uploaded after it was taken.
+        let is_listed = self.index_lengths.contains_key(&pack);
+        let is_cut = is_listed && self.pack_lengths.get(&pack) != Some(&file_len);
+        is_cut || self.damaged.contains(&pack)
+    }
+}
+
 /// Open repository.
 pub(crate) struct Repository {
     pub(crate) storage: Arc<dyn Storage>,
@@ -157,8 +173,11 @@ impl Repository {
         Ok(named.collect())
     }
 
-    /// Updates `known` from the repository. Skips indexes that fail verification.
-    pub(crate) fn refresh(&self, known: &RwLock<KnownObjects>) -> Result<(), BackupError> {
+    /// Lists the packs, and updates the state of those in `known`.
+    pub(crate) fn list_packs(
+        &self,
+        known: &RwLock<KnownObjects>,
+    ) -> Result<PackListing, BackupError> {
         let mut lengths = self.file_lengths("indexes")?;
         let copy_lengths = self.file_lengths("index-copies")?;
         let pack_lengths = self.file_lengths("packs")?;
@@ -177,18 +196,30 @@ impl Repository {
             }
         }
         let stored: HashSet<PackId> = lengths.keys().copied().collect();
-        let missing: Vec<PackId> = {
-            let mut known = known.write();
-            known.retain(&stored);
-            let missing = stored.iter().filter(|pack| !known.has_pack(**pack));
-            missing.copied().collect()
-        };
         if let Some(cache) = self.cache.get() {
             cache.retain(&stored);
         }
-        parallel::for_each(INDEX_READERS, &missing, |pack| {
-            match self.read_cached_index(*pack, lengths.get(pack).copied()) {
-                Ok(index) => known.write().add(*pack, &index)?,
+        let listing = PackListing { index_lengths: lengths, pack_lengths, damaged };
+        let mut known = known.write();
+        known.retain(&stored);
+        known.set_damaged(|pack| listing.is_damaged(pack.id, pack.file_len));
+        Ok(listing)
+    }
+
+    /// Adds the wanted packs of `listing` to `known`. Skips indexes that fail verification.
+    pub(crate) fn index_packs(
+        &self,
+        known: &RwLock<KnownObjects>,
+        listing: &PackListing,
+        is_wanted: impl Fn(PackId) -> bool,
+    ) -> Result<(), BackupError> {
+        let missing = listing.index_lengths.keys().copied();
+        let missing = missing.filter(|pack| is_wanted(*pack) && !known.read().has_pack(*pack));
+        parallel::for_each(INDEX_READERS, &Vec::from_iter(missing), |pack| {
+            match self.read_cached_index(*pack, listing.index_lengths.get(pack).copied()) {
+                Ok(index) => {
+                    known.write().add(*pack, &index, listing.is_damaged(*pack, index.file_len()))?
+                }
                 // Removed by another server in the meantime.
                 Err(BackupError::Missing { .. }) => {}
                 Err(error @ BackupError::Damaged { .. }) => {
@@ -198,13 +229,12 @@ impl Repository {
             }
             Ok(())
         })?;
-        known.write().set_damaged(|pack| {
-            // A pack that is not in the listing was uploaded after it was taken.
-            let is_cut =
-                stored.contains(&pack.id) && pack_lengths.get(&pack.id) != Some(&pack.file_len);
-            is_cut || damaged.contains(&pack.id)
-        });
         known.write().compact()
+    }
+
+    /// Updates `known` with all packs of the repository.
+    pub(crate) fn refresh(&self, known: &RwLock<KnownObjects>) -> Result<(), BackupError> {
+        self.index_packs(known, &self.list_packs(known)?, |_| true)
     }
 
     /// Reads a snapshot's file.

@@ -80,7 +80,7 @@ fn store(writer: &WriterState, pack: PackBuilder) -> Result<(PackId, PackIndex),
         cache.write(id, &signed);
     }
     let mut known = writer.known.write();
-    known.add(id, &index)?;
+    known.add(id, &index, false)?;
     known.compact()?;
     Ok((id, index))
 }

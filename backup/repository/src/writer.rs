@@ -1,7 +1,7 @@
 //! Server-side repository access: writes and prunes backups, but cannot read mail.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     path::Path,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
@@ -20,10 +20,11 @@ use crate::{
     known::KnownObjects,
     latest::LatestSnapshot,
     omissions::OmittedValue,
-    pack::PackBuffers,
+    pack::{PackBuffers, PackId},
+    pack_owners::PackOwners,
     rate::new_pacer,
     removal,
-    repository::{Repository, SnapshotListing},
+    repository::{PackListing, Repository, SnapshotListing},
     secrets::{ObjectNames, Signer},
     signed,
     snapshot::{PackUses, SnapshotFile},
@@ -51,9 +52,20 @@ pub(crate) struct WriterState {
     pub(crate) rate: BytePacer,
     pub(crate) buffers: PackBuffers,
     pub(crate) after_upload: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    refreshed: Mutex<Option<Instant>>,
+    survey: Mutex<Option<Survey>>,
     /// Cache of snapshots, which are immutable.
     snapshots: Mutex<HashMap<SnapshotId, SnapshotSummary>>,
+}
+
+/// State of the repository from which a backup chooses the packs to reuse.
+struct Survey {
+    at: Instant,
+    /// Packs that are due for removal.
+    marked: HashSet<PackId>,
+    packs: PackListing,
+    /// Pack list of the newest snapshot.
+    uses: HashMap<PackId, u32>,
+    owners: PackOwners,
 }
 
 impl BackupWriter {
@@ -128,7 +140,7 @@ impl BackupWriter {
             rate: new_pacer(),
             buffers: PackBuffers::default(),
             after_upload: OnceLock::new(),
-            refreshed: Mutex::new(None),
+            survey: Mutex::new(None),
             snapshots: Mutex::default(),
         });
         // Not fatal: it must be possible to open and prune a repository on a full disk.
@@ -186,7 +198,7 @@ impl BackupWriter {
         group: u32,
         position: GroupPosition,
     ) -> Result<GroupWriter, BackupError> {
-        self.shared.refresh()?;
+        self.shared.index_group(group)?;
         Ok(GroupWriter::new(self.shared.clone(), self.uploads.clone(), group, position))
     }
 
@@ -265,7 +277,7 @@ impl BackupWriter {
     ) -> Result<SnapshotId, BackupError> {
         let shared = &self.shared;
         let uses = PackUses::merge(facts.time_ms, &groups);
-        removal::check_lasting(&shared.repository, &uses)?;
+        let stored = removal::check_lasting(&shared.repository, &uses)?;
         let mut last_entries = BTreeMap::new();
         for group in groups.iter().map(GroupManifest::summary) {
             let end = shared.repository.log(group.group)?.end(group.position);
@@ -274,8 +286,12 @@ impl BackupWriter {
         let uses_file = uses.encode();
         let digest = *blake3::hash(&uses_file).as_bytes();
         shared.write_signed(&PackUses::file(&digest), uses_file)?;
+        let snapshots = self.snapshots()?;
+        let mut owners = shared.repository.pack_owners(snapshots.last())?;
+        owners.update(&groups, stored.into_iter().collect());
+        shared.write_signed(&PackOwners::file(&digest), owners.encode())?;
         // Choose by date, because the ordering of snapshots relies on that.
-        let previous = self.snapshots()?.into_iter().max_by_key(|one| one.time_ms);
+        let previous = snapshots.into_iter().max_by_key(|one| one.time_ms);
         let snapshot = SnapshotFile {
             time_ms: facts.time_ms,
             program: facts.program,
@@ -326,23 +342,31 @@ fn check_recipients(recipients: &[Recipient]) -> Result<(), BackupError> {
 }
 
 impl WriterState {
-    /// Reloads the list of stored objects, unless it is still fresh.
-    fn refresh(&self) -> Result<(), BackupError> {
-        let mut refreshed = self.refreshed.lock();
-        if refreshed.is_some_and(|at| at.elapsed() < KNOWN_FOR) {
-            return Ok(());
-        }
+    /// Indexes the stored objects that a backup of `group` can reuse.
+    fn index_group(&self, group: u32) -> Result<(), BackupError> {
+        let mut kept = self.survey.lock();
+        let survey = match kept.take().filter(|survey| survey.at.elapsed() < KNOWN_FOR) {
+            Some(fresh) => fresh,
+            None => self.take_survey()?,
+        };
+        let Survey { marked, packs, uses, owners, .. } = kept.insert(survey);
+        let is_wanted = |pack| !marked.contains(&pack) && owners.may_serve(pack, group);
+        let indexed = self.repository.index_packs(&self.known, packs, is_wanted);
+        self.known.write().choose_lasting(marked, uses, &packs.pack_lengths);
+        indexed?;
+        self.repository.repair_indexes()
+    }
+
+    fn take_survey(&self) -> Result<Survey, BackupError> {
         // Read the marks first, because a pack's mark is removed last.
         let marked = removal::marked_packs(&self.repository)?;
-        self.repository.refresh(&self.known)?;
-        self.repository.repair_indexes()?;
+        let packs = self.repository.list_packs(&self.known)?;
         let newest = self.snapshots()?.0.pop();
+        let owners = self.repository.pack_owners(newest.as_ref())?;
         // A damaged pack list must not block the backup; verification reports it.
         let uses = newest.and_then(|newest| self.repository.pack_uses(&newest).ok());
-        let uses = uses.map(|uses| uses.packs).unwrap_or_default();
-        self.known.write().choose_lasting(&marked, &uses.into_iter().collect());
-        *refreshed = Some(Instant::now());
-        Ok(())
+        let uses = uses.into_iter().flat_map(|uses| uses.packs).collect();
+        Ok(Survey { at: Instant::now(), marked, packs, uses, owners })
     }
 
     /// Lists readable snapshots, oldest first, and the errors of damaged ones.

@@ -136,7 +136,7 @@ impl GroupTask {
 /// State that the groups of one snapshot share on this node.
 struct OpenRun {
     id: String,
-    /// Writer, with one index of stored objects for all groups.
+    /// Writer, with one index of stored objects for the groups that this node reads.
     writer: BackupWriter,
     pacer: Arc<Pacer>,
 }

@@ -200,6 +200,8 @@ fn damage(backup: &Path, seed: usize) -> String {
         at => files_below(&backup.join(FOLDERS[at % FOLDERS.len()])),
     };
     let mut files: Vec<&PathBuf> = all.iter().filter(|file| !is_redundant(file, &all)).collect();
+    // The loss of this hint is no damage.
+    files.retain(|file| !file.to_string_lossy().ends_with("-by-group"));
     // Names are random, and sizes are much the same in each run.
     files.sort_by_key(|file| fs::metadata(file).unwrap().len());
     let file = match seed {
