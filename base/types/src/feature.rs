@@ -150,6 +150,7 @@ features! {
     PasswordSetters = 16, "recording that a lesser role has set a password";
     SiteSettings = 16, "storing site settings in the cluster";
     PlacementByBytes = 16, "moving replicas away from full disks";
+    AutoShards = 16, "adding shards automatically";
 }
 
 impl Feature {

@@ -21,6 +21,11 @@ use crate::{CHECKED_ELSEWHERE, GroupError, unfreed_ledger::UnfreedLedger};
 pub trait FreeSpaceSource: Send + Sync + 'static {
     /// Free space for an unprivileged user, in bytes.
     fn free_bytes(&self) -> io::Result<u64>;
+
+    /// Used space in bytes, if it is known. As in `df`, used and free space make up the disk's size.
+    fn used_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Free space of the file system that contains a path.
@@ -34,6 +39,11 @@ impl FreeSpaceSource for FileSystemFreeSpace {
     fn free_bytes(&self) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(&self.path)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
+    fn used_bytes(&self) -> Option<u64> {
+        let stat = rustix::fs::statvfs(&self.path).ok()?;
+        Some(stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize))
     }
 }
 
@@ -71,8 +81,8 @@ const STARTUP_FREE_BYTES_MIN: u64 = 4 << 20;
 /// Sampling misses quotas and concurrent writes by other processes, so a write that runs out of
 /// space also reports that through [`DiskReserve::wait_for_space`].
 pub(crate) struct DiskReserve {
-    space: Box<dyn FreeSpaceSource>,
-    reserve_bytes: u64,
+    pub(crate) space: Box<dyn FreeSpaceSource>,
+    reserve_bytes: AtomicU64,
     free_bytes: AtomicU64,
     is_below_reserve: AtomicBool,
     /// Number of writes that are blocked on disk space.
@@ -128,7 +138,7 @@ impl DiskReserve {
     ) -> io::Result<DiskReserve> {
         let reserve = DiskReserve {
             space,
-            reserve_bytes,
+            reserve_bytes: AtomicU64::new(reserve_bytes),
             free_bytes: AtomicU64::new(0),
             is_below_reserve: AtomicBool::new(false),
             waiting_writes: AtomicUsize::new(0),
@@ -145,7 +155,7 @@ impl DiskReserve {
     /// Free space at which a full disk accepts new data again: an eighth above the reserve, for
     /// hysteresis.
     pub(crate) fn resume_bytes(&self) -> u64 {
-        self.reserve_bytes.saturating_add(self.reserve_bytes / 8)
+        self.reserve_bytes().saturating_add(self.reserve_bytes() / 8)
     }
 
     /// Measures the free disk space again.
@@ -155,7 +165,7 @@ impl DiskReserve {
         let limit = if self.is_below_reserve.load(Ordering::Relaxed) {
             self.resume_bytes()
         } else {
-            self.reserve_bytes
+            self.reserve_bytes()
         };
         let full = free < limit;
         if self.is_below_reserve.swap(full, Ordering::Relaxed) != full {
@@ -163,7 +173,7 @@ impl DiskReserve {
                 tracing::error!(
                     target: CHECKED_ELSEWHERE,
                     free,
-                    reserve = self.reserve_bytes,
+                    reserve = self.reserve_bytes(),
                     "the disk is nearly full: refusing new data"
                 );
             } else {
@@ -202,8 +212,8 @@ impl DiskReserve {
     /// Minimum free space at which a leader accepts a space-freeing command of this size.
     fn free_bytes_min(&self, bytes: usize) -> u64 {
         match bytes <= SMALL_COMMAND_BYTES {
-            true => self.reserve_bytes.min(SMALL_COMMAND_RESERVE_BYTES_MAX) / 8,
-            false => self.reserve_bytes / 2,
+            true => self.reserve_bytes().min(SMALL_COMMAND_RESERVE_BYTES_MAX) / 8,
+            false => self.reserve_bytes() / 2,
         }
     }
 
@@ -242,7 +252,7 @@ impl DiskReserve {
     /// new mail, in addition to the reserve.
     pub(crate) fn claim_for_copy(&self, bytes: u64) -> io::Result<SpaceClaim<'_>> {
         let mut claimed = self.claimed_bytes.lock();
-        let kept = self.reserve_bytes.saturating_add(self.reserve_bytes / 4);
+        let kept = self.reserve_bytes().saturating_add(self.reserve_bytes() / 4);
         let lacking = kept.saturating_add(*claimed + bytes).saturating_sub(self.free_bytes());
         if bytes > 0 && lacking > 0 {
             return Err(io::Error::other(format!(
@@ -265,7 +275,7 @@ impl DiskReserve {
     }
 
     fn disk_full_error(&self, free_bytes: u64) -> GroupError {
-        GroupError::DiskFull { free_bytes, reserve_bytes: self.reserve_bytes }
+        GroupError::DiskFull { free_bytes, reserve_bytes: self.reserve_bytes() }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -322,7 +332,11 @@ impl DiskReserve {
     }
 
     pub(crate) fn reserve_bytes(&self) -> u64 {
-        self.reserve_bytes
+        self.reserve_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn resize(&self, reserve_bytes: u64) {
+        self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
     }
 }
 

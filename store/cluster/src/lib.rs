@@ -35,11 +35,11 @@ pub use node::{
     ScrubPeers, ScrubReport, ScrubRequest, ScrubResponse, Scrubber,
 };
 pub use node::{
-    CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, ErasureFailures,
-    ExportPosition, FaultInjection, GarbageStatus, GroupImport, ImportError, ImportPosition,
-    ImportStage, ImportedEntry, Node, NodeEnvironment, NodeOpenError, NodeOptions, NodeStatus,
-    PartIdentity, QuorumRecovery, ReplicaGarbage, ReplicaReport, RestoredPart, StateMachineFactory,
-    import_folder,
+    CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, DiskUsage,
+    ErasureFailures, ExportPosition, FaultInjection, GarbageStatus, GroupImport, ImportError,
+    ImportPosition, ImportStage, ImportedEntry, Node, NodeEnvironment, NodeOpenError, NodeOptions,
+    NodeStatus, PartIdentity, QuorumRecovery, ReplicaGarbage, ReplicaReport, RestoredPart,
+    StateMachineFactory, import_folder,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use unfreed_ledger::UnfreedMail;

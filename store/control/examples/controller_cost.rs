@@ -86,6 +86,7 @@ fn reports(placed: &[ShardPlacement]) -> BTreeMap<NodeId, NodeReport> {
             let report = reports.entry(*node).or_insert_with(|| NodeReport {
                 disk_full: false,
                 disk_free_bytes: 1 << 40,
+                disk_usage: None,
                 groups: Vec::new(),
                 health: None,
                 repairs: Vec::new(),

@@ -12,12 +12,12 @@ use mailrook_meta::{
     ClusterSettings, LIST_MAX, NodeRecord, NodeState, ShardPlacement, meta_list, meta_query,
 };
 use mailrook_placement::{
-    LeaderPreference, MaskedFaults, NodePlacementState as PlanState, PlacementGroup,
+    LeaderPreference, MaskedFaults, NodeDisk, NodePlacementState as PlanState, PlacementGroup,
     PlacementInput, PlacementLearner, PlacementNode,
 };
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
+use mailrook_types::{Feature, NodeId, SHARDS_MAX, ShardId};
 use tokio::time::Instant;
 
 use crate::{control_call, member_list_digest::MemberListDigest, node_report::NodeReport};
@@ -155,7 +155,18 @@ impl ClusterState {
                 is_in_leader_backoff: health.is_some_and(|health| health.is_in_leader_backoff),
             })
         };
+        let disk = |record: &NodeRecord| {
+            let usage = self.reports.get(&record.id)?.disk_usage.as_ref()?;
+            let disk = NodeDisk {
+                total_bytes: usage.total_bytes,
+                used_bytes: usage.used_bytes,
+                replica_bytes: usage.replica_bytes.clone(),
+                is_freeing: usage.is_freeing,
+            };
+            record.has_store().then_some((record.id, disk))
+        };
         PlacementInput {
+            disks: self.nodes.iter().filter_map(disk).collect(),
             replicas_wanted: self.settings.copies,
             heal_after_ms: self.settings.heal_after_ms,
             groups_per_node_max: SHARDS_MAX + 1,
@@ -250,7 +261,8 @@ async fn collect_cluster_state(
     let announced = shards.into_iter().map(|(shard, _)| shard).collect();
     let present = nodes.iter().filter(|record| record.is_member());
     let members = announces_members.then(|| MemberListDigest::new(settings.feature_level, &nodes));
-    let fetched = present.map(|record| report(record, node, network, members));
+    let has_usage = settings.feature_level >= Feature::PlacementByBytes.level();
+    let fetched = present.map(|record| report(record, node, network, members, has_usage));
     let reports: BTreeMap<NodeId, NodeReport> =
         join_all(fetched).await.into_iter().flatten().collect();
     Ok(ClusterState::new(settings, nodes, reports, records, announced))
@@ -287,16 +299,23 @@ async fn report(
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
     members: Option<MemberListDigest>,
+    has_usage: bool,
 ) -> Option<(NodeId, NodeReport)> {
     let id = record.id;
     if id == node.node_id() {
-        return Some((id, NodeReport::from_node(node)));
+        let mut report = NodeReport::from_node(node);
+        report.disk_usage.take_if(|_| !has_usage);
+        return Some((id, report));
     }
     let deadline = Instant::now() + REPORT_MAX;
-    let reply = control_call::report(members).send(&**network, id, deadline).await;
-    let (report, health, repairs, is_in_leader_backoff) = reply.ok()?;
+    let ((report, health, repairs, is_in_leader_backoff), disk_usage) = match has_usage {
+        true => {
+            control_call::report_with_usage(members).send(&**network, id, deadline).await.ok()?
+        }
+        false => (control_call::report(members).send(&**network, id, deadline).await.ok()?, None),
+    };
     let health = health.map(|health| NodeHealth { is_in_leader_backoff, ..health });
-    Some((id, NodeReport { health, repairs, ..report }))
+    Some((id, NodeReport { health, repairs, disk_usage, ..report }))
 }
 
 fn groups(
@@ -366,6 +385,7 @@ mod tests {
         NodeReport {
             disk_full: false,
             disk_free_bytes: 0,
+            disk_usage: None,
             groups: vec![status],
             health: None,
             repairs: Vec::new(),
@@ -374,8 +394,7 @@ mod tests {
 
     /// Nodes 1 to 3 have a store, 1 leads shard 1 as its only voter, and two nodes have none.
     fn with_fronts() -> ClusterState {
-        let levels =
-            FeatureLevels { lowest: 1, highest: mailrook_types::Feature::StorelessNodes.level() };
+        let levels = FeatureLevels { lowest: 1, highest: Feature::StorelessNodes.level() };
         let roles = StorelessNodeRoles { front: true, proxy: true };
         let node = |id: u64| NodeRecord {
             id: NodeId(id),
@@ -392,6 +411,7 @@ mod tests {
         let idle = NodeReport {
             disk_full: false,
             disk_free_bytes: 1 << 40,
+            disk_usage: None,
             groups: Vec::new(),
             health: None,
             repairs: Vec::new(),

@@ -6,7 +6,7 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use mailrook_cluster::{NodeHealth, ReplicaRepair};
+use mailrook_cluster::{DiskUsage, NodeHealth, ReplicaRepair};
 use mailrook_kv::RecordError;
 use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
 use mailrook_types::NodeId;
@@ -37,12 +37,19 @@ pub(crate) enum ControlCallError {
     MalformedReply(#[from] RecordError),
 }
 
-/// Requests a node's report, health and repairs, and whether it is in leader backoff. The controller
-/// also announces its `members`.
-pub(crate) fn report(
-    members: Option<MemberListDigest>,
-) -> ControlCall<(NodeReport, Option<NodeHealth>, Vec<ReplicaRepair>, bool)> {
+/// A node's report, health and repairs, and whether it is in leader backoff.
+type ReportReply = (NodeReport, Option<NodeHealth>, Vec<ReplicaRepair>, bool);
+
+/// Requests a node's report. The controller also announces its `members`.
+pub(crate) fn report(members: Option<MemberListDigest>) -> ControlCall<ReportReply> {
     ControlCall::new(ControlRequest::ReportWithBackoff(members))
+}
+
+/// Like [`report`], and also requests the node's disk usage.
+pub(crate) fn report_with_usage(
+    members: Option<MemberListDigest>,
+) -> ControlCall<(ReportReply, Option<DiskUsage>)> {
+    ControlCall::new(ControlRequest::ReportWithUsage(members))
 }
 
 /// Requests the state of a node's credentials.

@@ -122,6 +122,12 @@ impl ControlService {
                 }
                 Ok(NodeReport::from_node(&node).encode_with_backoff())
             }
+            ControlRequest::ReportWithUsage(members) => {
+                if let Some(members) = members {
+                    self.announced_members.announce(members);
+                }
+                Ok(NodeReport::from_node(&node).encode_with_usage())
+            }
             ControlRequest::Addresses(nodes) => {
                 let book = self.context()?.member_list.address_book();
                 Ok(wire::encode_message(&book.claims(&nodes)))
@@ -189,6 +195,7 @@ impl ControlService {
             | ControlRequest::ReportToController(_)
             | ControlRequest::ReportWithHealth(_)
             | ControlRequest::ReportWithBackoff(_)
+            | ControlRequest::ReportWithUsage(_)
             | ControlRequest::Addresses(_)
             | ControlRequest::Digest(..)
             | ControlRequest::ContentDigest(..)

@@ -159,7 +159,7 @@ impl NodeCredentialFiles {
     }
 
     /// Returns the CA that this node created, until it has been stored in the meta group.
-    pub(crate) fn first_ca(&self) -> Result<Option<ClusterCa>, FileError> {
+    pub fn first_ca(&self) -> Result<Option<ClusterCa>, FileError> {
         let path = self.path(CA);
         match files::read_text(&path)? {
             Some(pem) => ClusterCa::from_pem(&pem).map(Some).map_err(|error| damaged(&path, error)),

@@ -1,7 +1,7 @@
 //! Status report that a node sends to the cluster controller.
 
 use bytes::Bytes;
-use mailrook_cluster::{GroupStatus, Node, NodeHealth, ReplicaRepair, SlowOperation};
+use mailrook_cluster::{DiskUsage, GroupStatus, Node, NodeHealth, ReplicaRepair, SlowOperation};
 use serde::{Deserialize, Serialize};
 
 use crate::wire;
@@ -22,6 +22,9 @@ pub struct NodeReport {
     /// Replicas whose tables have failed. Sent after the health.
     #[serde(skip)]
     pub repairs: Vec<ReplicaRepair>,
+    /// Last measurement of the disk. Sent last, if the feature level allows.
+    #[serde(skip)]
+    pub disk_usage: Option<DiskUsage>,
 }
 
 impl NodeReport {
@@ -34,6 +37,7 @@ impl NodeReport {
             groups: status.groups,
             health: Some(node.health()),
             repairs: node.repairs(),
+            disk_usage: status.disk_usage,
         }
     }
 
@@ -56,8 +60,17 @@ impl NodeReport {
 
     /// Encodes the reply to a request for the report with its health and its leader backoff.
     pub(crate) fn encode_with_backoff(&self) -> Bytes {
+        wire::encode_message(&self.with_backoff())
+    }
+
+    /// Like [`NodeReport::encode_with_backoff`], followed by the disk usage.
+    pub(crate) fn encode_with_usage(&self) -> Bytes {
+        wire::encode_message(&(self.with_backoff(), &self.disk_usage))
+    }
+
+    fn with_backoff(&self) -> impl Serialize {
         let backoff = self.health.as_ref().is_some_and(|health| health.is_in_leader_backoff);
-        wire::encode_message(&(self, &self.health, &self.repairs, backoff))
+        (self, &self.health, &self.repairs, backoff)
     }
 }
 
@@ -73,6 +86,7 @@ mod tests {
         let report = NodeReport {
             disk_full: true,
             disk_free_bytes: 7,
+            disk_usage: None,
             groups: Vec::new(),
             health: Some(NodeHealth {
                 degraded: Some(degraded),

@@ -35,6 +35,8 @@ pub enum PeerService {
     Sender,
     /// Client sessions, and the keys of TLS session tickets.
     Sessions,
+    /// Checking and applying the site settings.
+    Settings,
 }
 
 type Handler =

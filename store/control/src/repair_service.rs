@@ -76,6 +76,7 @@ impl RepairService {
             }
             ControlRequest::ReportWithHealth(_) => Ok(self.report().encode_with_health()),
             ControlRequest::ReportWithBackoff(_) => Ok(self.report().encode_with_backoff()),
+            ControlRequest::ReportWithUsage(_) => Ok(self.report().encode_with_usage()),
             ControlRequest::DropReplica(shard) | ControlRequest::RemoveReplica(shard, _) => {
                 let own = self.node.node_id();
                 check_placement(&*self.directory, own, shard, false).await?;
@@ -95,6 +96,7 @@ impl RepairService {
         NodeReport {
             disk_full: false,
             disk_free_bytes: self.node.disk_free_bytes(),
+            disk_usage: None,
             groups: self.node.replicas(),
             health: None,
             repairs: Vec::new(),

@@ -52,12 +52,15 @@ pub(crate) enum ControlRequest {
     /// list.
     ReportWithHealth(Option<MemberListDigest>),
     /// Like [`ControlRequest::ReportWithHealth`], followed by a flag for the node's leader backoff.
-    /// The only report request that this version sends. Release 0.4.0 sends the others to a node
+    /// Release 0.4.0 sends the earlier report requests to a node
     /// whose record still shows the levels of an earlier release.
     ReportWithBackoff(Option<MemberListDigest>),
     /// Like [`ControlRequest::Digest`], but of decoded chunks. Requires
     /// [`Feature::ContentDigests`](mailrook_types::Feature::ContentDigests).
     ContentDigest(ShardId, u64),
+    /// Like [`ControlRequest::ReportWithBackoff`], followed by the node's disk usage. Requires
+    /// [`Feature::PlacementByBytes`](mailrook_types::Feature::PlacementByBytes).
+    ReportWithUsage(Option<MemberListDigest>),
 }
 
 /// Wire form of an error inside a reply: its text. The receiver converts it to a typed error.

@@ -6,6 +6,7 @@
 //!                 during initialization: if it is missing, initialization did not complete
 //! witness         hard state file: the minimum that the log and state stores must contain; see `hard_state`
 //! clean-stop      exists only after a clean stop, when the hard state covers the whole log; see `clean_stop`
+//! disk-growth     disposable hourly samples of the used space; see `node::disk_growth`
 //! disk-reserve    size of the automatic disk reserve, once it has grown; see `saved_reserve`
 //! unfreed-mail    disposable counts of expunged mail at the last clean stop; see `unfreed_ledger`
 //! log/            the log shared by all groups: raft-engine's files

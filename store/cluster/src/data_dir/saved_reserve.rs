@@ -1,12 +1,13 @@
 //! The automatic disk reserve, and the file that keeps it across restarts: a decimal number of bytes.
 //!
-//! At each start, the reserve grows towards the target for the disk's size, but only to a quarter of
-//! the free space, so growing never makes a disk full. Without the file, it would shrink again as
-//! the disk fills.
+//! At each start, and when the disk is enlarged, the reserve grows towards the target for the disk's
+//! size, but only to a quarter of the free space, so growing never makes a disk full. Without the
+//! file, it would shrink again as the disk fills.
 
 use std::{fs, path::Path};
 
 use super::{DataDir, replace_file};
+use crate::FreeSpaceSource;
 
 const FILE: &str = "disk-reserve";
 
@@ -15,12 +16,10 @@ const COMPACTION_BYTES: u64 = 2 << 30;
 
 impl DataDir {
     /// Returns the automatic disk reserve, which is at least `min_bytes`.
-    pub(crate) fn grow_reserve(&self, min_bytes: u64) -> u64 {
-        // The first sample of the free space reports a failure.
-        rustix::fs::statvfs(self.root()).map_or(min_bytes, |disk| {
-            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-            let path = self.root().join(FILE);
-            grow(&path, min_bytes, bytes(disk.f_blocks), bytes(disk.f_bavail))
+    pub(crate) fn grow_reserve(&self, min_bytes: u64, space: &dyn FreeSpaceSource) -> u64 {
+        // The next sample of the free space reports a failure.
+        space.used_bytes().zip(space.free_bytes().ok()).map_or(min_bytes, |(used, free)| {
+            grow(&self.root().join(FILE), min_bytes, used.saturating_add(free), free)
         })
     }
 

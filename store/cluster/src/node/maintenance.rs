@@ -1,7 +1,7 @@
 //! Background maintenance: disk space sampling, hard state updates, flushes, log compaction and
 //! garbage collection.
 //!
-//! Three threads keep these tasks from blocking each other: a flush can be slow on a slow disk, a
+//! Separate threads keep these tasks from blocking each other: a flush can be slow on a slow disk, a
 //! compaction takes minutes, and the disk may fill up meanwhile.
 //!
 //! The log can only be compacted up to the flushed state, so flushing keeps it small. A group is
@@ -25,7 +25,7 @@ use mailrook_supervisor::supervise_blocking;
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
-use super::{Node, NodeInner, archive_wait::ArchiveWaits, garbage::GarbageCollector};
+use super::{Node, NodeInner, archive_wait::ArchiveWaits, disk_usage, garbage::GarbageCollector};
 use crate::{
     REPEATED_WARNING_INTERVAL,
     disk_reserve::DiskSpaceWait,
@@ -81,7 +81,8 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> io::Result<Vec<MaintenanceThread>
     let garbage = spawn("store-garbage", inner, |inner, stop| {
         GarbageCollector::run(inner, stop);
     })?;
-    Ok(vec![space, maintenance, garbage])
+    let usage = spawn("store-usage", inner, disk_usage::run)?;
+    Ok(vec![space, maintenance, garbage, usage])
 }
 
 fn sample_disk_space(inner: &NodeInner) {

@@ -2,6 +2,8 @@
 
 mod archive_wait;
 mod damaged_node;
+mod disk_growth;
+mod disk_usage;
 mod error;
 mod export;
 mod garbage;
@@ -51,6 +53,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::{runtime::Runtime, task::JoinHandle as Task};
 
 pub use damaged_node::DamagedNode;
+pub use disk_usage::DiskUsage;
 pub use error::NodeOpenError;
 pub use export::{CommittedEntries, CommittedEntry, ExportPosition};
 pub use garbage::{ErasureFailures, GarbageStatus, ReplicaGarbage};
@@ -91,6 +94,9 @@ struct NodeInner {
     hard_state: Arc<HardStateGuard>,
     log: Arc<SharedLog>,
     reserve: Arc<DiskReserve>,
+    /// Lower limit of the reserve, if it follows the size of the disk.
+    automatic_reserve_min: Option<u64>,
+    disk_usage: Mutex<Option<DiskUsage>>,
     write_buffer_bytes: u64,
     garbage: garbage::GarbageCollection,
     log_bytes_max: u64,
@@ -266,6 +272,8 @@ impl Node {
     pub fn record_feature_level(&self, level: u32) {
         let is_allowed = level >= Feature::LostBodies.level();
         (self.inner.snapshots.allows_lost_bodies).store(is_allowed, Ordering::Relaxed);
+        let is_allowed = level >= Feature::PlacementByBytes.level();
+        (self.inner.snapshots.announces_rebuilds).store(is_allowed, Ordering::Relaxed);
     }
 
     /// Sets the offset between the clock of the majority of nodes and the local clock, in
@@ -314,6 +322,7 @@ impl Node {
             disk_reserve_bytes: inner.reserve.reserve_bytes(),
             disk_resume_bytes: inner.reserve.resume_bytes(),
             disk_full: inner.reserve.is_full(),
+            disk_usage: inner.disk_usage.lock().clone(),
             log_bytes: inner.log.store().map_or(0, |log| log.used_bytes()),
             garbage: inner.garbage.status(),
             catch_up_received_bytes: inner.snapshots.traffic.received_bytes(),

@@ -64,7 +64,7 @@ pub(super) fn open_data_dir(
         .disk_space
         .unwrap_or_else(|| Box::new(FileSystemFreeSpace { path: dir.root().to_owned() }));
     let reserve_bytes = if options.grows_disk_reserve {
-        dir.grow_reserve(options.disk_reserve_bytes)
+        dir.grow_reserve(options.disk_reserve_bytes, &*space)
     } else {
         dir.forget_reserve();
         options.disk_reserve_bytes

@@ -129,6 +129,8 @@ async fn start_groups(
         hard_state: opened.hard_state,
         log: opened.log,
         reserve: opened.reserve,
+        automatic_reserve_min: options.grows_disk_reserve.then_some(options.disk_reserve_bytes),
+        disk_usage: Mutex::default(),
         write_buffer_bytes: options.write_buffer_bytes as u64,
         garbage: GarbageCollection::new(opened.garbage, &options),
         log_bytes_max: options.log_bytes_max,

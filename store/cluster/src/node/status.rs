@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CatchUpStatus, GarbageStatus, GroupStatus};
+use crate::{CatchUpStatus, DiskUsage, GarbageStatus, GroupStatus};
 
 /// Status of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,9 @@ pub struct NodeStatus {
     pub disk_resume_bytes: u64,
     /// True if the node refuses new data because the disk is nearly full.
     pub disk_full: bool,
+    /// Last measurement of the disk; `None` before the first.
+    #[serde(default)]
+    pub disk_usage: Option<DiskUsage>,
     /// Size of the shared log.
     pub log_bytes: u64,
     /// Progress of garbage collection.

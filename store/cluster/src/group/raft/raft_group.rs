@@ -222,7 +222,7 @@ async fn start_engine(
     state_machine: GroupStateMachine,
     may_lead: bool,
 ) -> Result<(Raft, ReplicaClientFactory), GroupError> {
-    let commits = Arc::new(CommitMonitor::default());
+    let commits = Arc::new(CommitMonitor::new(Arc::clone(&options.log)));
     let client_factory = ReplicaClientFactory {
         commits: Arc::clone(&commits),
         shard: options.shard,

@@ -47,6 +47,8 @@ pub(crate) struct SnapshotSender {
     pub(crate) traffic: Arc<CatchUpTraffic>,
     /// True once the feature level allows placeholders for lost bodies.
     pub(crate) allows_lost_bodies: Arc<AtomicBool>,
+    /// True once the feature level allows telling a replica that it is being rebuilt.
+    pub(crate) announces_rebuilds: Arc<AtomicBool>,
     pub(crate) log_pins: LogPins,
     pub(super) backlogs: ReplicationBacklogs,
 }
@@ -111,6 +113,7 @@ impl SnapshotSender {
             refusals: Arc::default(),
             traffic: Arc::new(CatchUpTraffic::new(bytes_per_second)),
             allows_lost_bodies: Arc::default(),
+            announces_rebuilds: Arc::default(),
             log_pins: LogPins::default(),
             backlogs: ReplicationBacklogs::default(),
         }

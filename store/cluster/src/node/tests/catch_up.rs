@@ -285,6 +285,23 @@ async fn transfer_that_the_quorum_waits_for_skips_the_queue_and_the_rate_limit()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn rebuild_of_a_missing_replica_skips_the_rate_limit() {
+    // At this rate, the transfer would take ten minutes.
+    let options = |options: &mut NodeOptions| {
+        short_log(options);
+        options.catch_up_bytes_per_second = 10 << 10;
+    };
+    let mut absence = Absence::new(options, 0..1, 1..25).await;
+    let leader = &absence.cluster.nodes[&absence.leader];
+    leader.record_feature_level(mailrook_types::Feature::PlacementByBytes.level());
+    let voters = [absence.leader, absence.cluster.other_than(absence.leader)];
+    leader.change_voters(ONE, voters.into()).await.unwrap();
+    absence.cluster.start(absence.absent).await;
+    absence.wait_for_keys(0..25).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn meta_group_does_not_wait_for_transfers_of_shards() {
     let cluster = Cluster::new(1, |_| {}).await;
     cluster.put(ShardId::META, 1, b"directory").await;

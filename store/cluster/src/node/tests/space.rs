@@ -67,6 +67,30 @@ impl FreeSpaceSource for Fake {
 }
 
 #[tokio::test]
+async fn reserve_follows_a_disk_that_is_enlarged() {
+    struct Enlarged(Fake);
+    impl FreeSpaceSource for Enlarged {
+        fn free_bytes(&self) -> io::Result<u64> {
+            self.0.free_bytes()
+        }
+        fn used_bytes(&self) -> Option<u64> {
+            Some(30_000_000)
+        }
+    }
+    let (dir, free) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(10_000_000)));
+    let mut options = options(dir.path());
+    options.grows_disk_reserve = true;
+    let parts = parts().with_disk_space(Enlarged(Fake(Arc::clone(&free))));
+    let node = opening::open(options, machines(), parts).await.unwrap();
+    let used = || node.status().disk_usage.map(|usage| usage.used_bytes);
+    eventually(TIMEOUT, "a measurement", async || used() == Some(31_000_000)).await;
+    free.store(50_000_000, Ordering::Relaxed);
+    eventually(TIMEOUT, "a larger reserve", async || used() == Some(32_000_000)).await;
+    assert_eq!(node.status().disk_reserve_bytes, 2_000_000);
+    node.shutdown().await;
+}
+
+#[tokio::test]
 async fn commands_are_refused_while_the_disk_is_full() {
     let dir = tempfile::tempdir().unwrap();
     let free = Arc::new(AtomicU64::new(1 << 30));

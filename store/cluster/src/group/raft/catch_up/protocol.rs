@@ -52,6 +52,9 @@ pub(super) enum LeaderMessage {
     Failed(String),
     /// Precedes each response while the quorum is waiting for the replica.
     Urgent,
+    /// Precedes each response while the replica replaces a missing one. Requires
+    /// [`Feature::PlacementByBytes`](mailrook_types::Feature::PlacementByBytes).
+    Rebuilding,
 }
 
 /// Message from the replica to the leader.

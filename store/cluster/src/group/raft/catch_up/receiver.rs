@@ -222,6 +222,7 @@ impl RaftGroup {
             check_space: &check_space,
             log_appends: &|| if yields { self.log.node_appends() } else { 0 },
             is_urgent: false,
+            is_rebuild: false,
         };
         let reconciled = self.unless_stopped(reconciler.run()).await;
         drop(reconciler);

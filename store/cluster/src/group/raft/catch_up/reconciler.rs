@@ -62,6 +62,8 @@ pub(super) struct Reconciler<'a> {
     pub(super) log_appends: &'a (dyn Fn() -> u64 + Sync),
     /// True while the leader reports that the quorum is waiting, which lifts all limits.
     pub(super) is_urgent: bool,
+    /// True while the leader reports that a replica is missing, which lifts the rate limit.
+    pub(super) is_rebuild: bool,
 }
 
 /// Records of the staging store with `start <= key < end`.
@@ -344,7 +346,8 @@ impl Reconciler<'_> {
         self.channel.send(request).await?;
         let (mut reply, mut len) = self.channel.receive::<LeaderMessage>().await?;
         self.is_urgent = matches!(reply, LeaderMessage::Urgent);
-        if self.is_urgent {
+        self.is_rebuild = matches!(reply, LeaderMessage::Rebuilding);
+        if self.is_urgent || self.is_rebuild {
             (reply, len) = self.channel.receive().await?;
         }
         if let LeaderMessage::Failed(cause) = reply {
@@ -357,7 +360,7 @@ impl Reconciler<'_> {
     }
 
     async fn pace(&self, transferred_bytes: usize, read_bytes: usize) {
-        if !self.is_urgent {
+        if !self.is_urgent && !self.is_rebuild {
             self.traffic.pace(transferred_bytes, read_bytes).await;
         }
     }

@@ -1,10 +1,14 @@
 //! The leader's side of a catch-up: creates the checkpoint and opens the stream to the replica.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use mailrook_kv::KvError;
-use mailrook_transport::{ClusterNetwork, NodeCallError, NodeName, TrafficClass};
+use mailrook_transport::{ClusterNetwork, LinkState, NodeCallError, NodeName, TrafficClass};
 use mailrook_types::NodeId;
 use tokio::time::Instant;
 
@@ -59,7 +63,9 @@ pub(in crate::group::raft) async fn send_differences(
         tracing::info!(shard = %factory.shard, to = %NodeName(to), "sending missing data to a lagging replica");
         channel.send(&LeaderMessage::Offer(offer)).await?;
         let (traffic, urgency) = (&factory.snapshots.traffic, factory.commits.urgency(to));
-        source.serve(&mut channel, traffic, urgency).await
+        source
+            .serve(&mut channel, traffic, urgency, &|| replaces_missing_replica(factory, to))
+            .await
     };
     let served: io::Result<wire::WireVote> = tokio::select! {
         biased;
@@ -84,6 +90,21 @@ pub(in crate::group::raft) async fn send_differences(
     // Report the cause for the replica's status. A send error means that it has disconnected.
     let _ = channel.send(&LeaderMessage::Failed(cause.clone())).await;
     Err(io::Error::other(SnapshotRefused(cause)))
+}
+
+/// True if `to` is a learner in a group that has lost a voter: one is down, or was removed, which
+/// leaves an even number, or only one after a quorum recovery.
+fn replaces_missing_replica(factory: &ReplicaClientFactory, to: NodeId) -> bool {
+    let (voters, network) = (factory.commits.voters(), &factory.network);
+    let is_down =
+        |id: &NodeId| *id != network.node_id() && network.link_state(*id) != LinkState::Up;
+    let is_short = match voters.len() {
+        1 => factory.replica_state.recovery_count() > 0,
+        count => count.is_multiple_of(2) || voters.iter().any(is_down),
+    };
+    is_short
+        && !voters.contains(&to)
+        && factory.snapshots.announces_rebuilds.load(Ordering::Relaxed)
 }
 
 /// Creates and opens a checkpoint, without reading any of its data.

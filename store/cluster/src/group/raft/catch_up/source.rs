@@ -78,6 +78,7 @@ impl Source {
         channel: &mut CatchUpChannel,
         traffic: &CatchUpTraffic,
         urgency: Urgency<'_>,
+        is_rebuild: &(dyn Fn() -> bool + Sync),
     ) -> io::Result<WireVote> {
         let (mut sent_bytes, mut len, mut limit) = (0, 0, RESPONSE_BYTES_MIN);
         let mut pauses = 0..REPAIR_PAUSES;
@@ -86,6 +87,7 @@ impl Source {
             let waiting_since = Instant::now();
             let (request, _) = channel.receive::<ReplicaMessage>().await?;
             limit = next_response_limit(limit, len, waiting_since.elapsed());
+            let (started, appends) = (Instant::now(), urgency.log_appends());
             let answer = match request {
                 ReplicaMessage::Compare { space, start, ranges } => {
                     run_blocking(move || source.compare(space, &start, &ranges)).await
@@ -112,13 +114,21 @@ impl Source {
                 }
             };
             let (reply, read_bytes) = answer??;
+            let (work, is_busy) = (started.elapsed(), urgency.log_appends() != appends);
+            let is_rebuild = is_rebuild();
             if urgency.is_urgent() {
                 channel.send(&LeaderMessage::Urgent).await?;
+            } else if is_rebuild {
+                channel.send(&LeaderMessage::Rebuilding).await?;
             }
             len = channel.send(&reply).await?;
             sent_bytes += len;
-            let pacing = traffic.pace(len, read_bytes.saturating_sub(len));
-            urgency.unless_urgent(pacing).await;
+            if !is_rebuild {
+                urgency.unless_urgent(traffic.pace(len, read_bytes.saturating_sub(len))).await;
+            } else if is_busy {
+                // No rate limit protects this node's users, and the receiver may have none.
+                urgency.unless_urgent(traffic.yield_after(work)).await;
+            }
         }
     }
 

@@ -178,12 +178,13 @@ async fn attempt(
         check_space: &check_space,
         log_appends: &|| 0,
         is_urgent: false,
+        is_rebuild: false,
     };
     let commits = CommitMonitor::default();
     let urgency = commits.urgency(NodeId(1));
     let reconciled = tokio::select! {
         reconciled = reconciler.run() => reconciled,
-        served = source.serve(&mut at_leader, &traffic, urgency) => panic!("the leader ended: {served:?}"),
+        served = source.serve(&mut at_leader, &traffic, urgency, &|| false) => panic!("the leader ended: {served:?}"),
     };
     match reconciled {
         Ok(()) => Some(traffic.received_bytes()),

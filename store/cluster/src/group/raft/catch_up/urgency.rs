@@ -3,7 +3,10 @@
 //!
 //! The signal is the commit index, so it does not matter why the other voters cannot form a quorum.
 
-use std::{sync::OnceLock, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use mailrook_types::NodeId;
 use openraft::{
@@ -12,7 +15,10 @@ use openraft::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::group::raft::types::{Raft, RaftTypes};
+use crate::{
+    group::raft::types::{Raft, RaftTypes},
+    log::SharedLog,
+};
 
 /// Time for which an entry must remain uncommitted.
 const STALL_MIN: Duration = Duration::from_secs(1);
@@ -23,11 +29,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(in crate::group::raft) struct CommitMonitor {
     metrics: OnceLock<WatchReceiverOf<RaftTypes, RaftMetrics<RaftTypes>>>,
+    log: Option<Arc<SharedLog>>,
     /// An uncommitted index, and the time at which it was first seen.
     pending: Mutex<Option<(u64, Instant)>>,
 }
 
 impl CommitMonitor {
+    pub(in crate::group::raft) fn new(log: Arc<SharedLog>) -> CommitMonitor {
+        CommitMonitor { log: Some(log), ..CommitMonitor::default() }
+    }
+
+    /// Returns the group's voters.
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        self.metrics.get().map_or(Vec::new(), |metrics| {
+            metrics.borrow_watched().membership_config.voter_ids().map(NodeId).collect()
+        })
+    }
+
     /// Starts to observe `raft`, which is created after its network layer.
     pub(in crate::group::raft) fn observe(&self, raft: &Raft) {
         self.metrics.get_or_init(|| raft.metrics());
@@ -66,6 +84,11 @@ impl Urgency<'_> {
             self.monitor.is_stalled(committed, last) && is_voter
                 || metrics.current_leader == Some(self.to.0)
         })
+    }
+
+    /// Counter that increases while this node is storing mail.
+    pub(super) fn log_appends(self) -> u64 {
+        self.monitor.log.as_ref().map_or(0, |log| log.appends())
     }
 
     /// Waits for `limit`, unless the transfer is or becomes urgent.
