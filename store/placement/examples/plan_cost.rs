@@ -45,6 +45,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
         replicas_wanted: 3,
         heal_after_ms: 600_000,
         groups_per_node_max: 64,
+        disks: [].into(),
         masked_faults: MaskedFaults::default(),
         leader_preference: LeaderPreference::default(),
         nodes: (1..=nodes + 1).map(node).collect(),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use mailrook_types::{NodeId, ReplicaCapabilities, ReplicaData, ShardId};
 
 use crate::{
-    NodePlacementState, PlacementGroup, PlacementInput, PlacementNode, placement_input::quorum_size,
+    NodePlacementState, PlacementGroup, PlacementInput, PlacementNode, disk_space::DiskSpace,
+    placement_input::quorum_size,
 };
 
 /// Number of replicas or leaderships per node.
@@ -36,6 +37,7 @@ pub(crate) struct ClusterIndex<'v> {
     pub(crate) groups: BTreeMap<ShardId, &'v PlacementGroup>,
     /// For each node, the number of groups whose placement record or membership includes it.
     replicas_hosted: CountsByNode,
+    pub(crate) space: DiskSpace<'v>,
 }
 
 impl<'v> ClusterIndex<'v> {
@@ -51,6 +53,7 @@ impl<'v> ClusterIndex<'v> {
             nodes: input.nodes.iter().map(|node| (node.id, node)).collect(),
             groups,
             replicas_hosted: hosted,
+            space: DiskSpace::new(input),
         }
     }
 

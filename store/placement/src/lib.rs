@@ -14,8 +14,8 @@
 //!    up as a learner before it votes. The number of voters is the largest odd number that the
 //!    replicas allow, because an even number tolerates no more failures. A replicated group stays
 //!    replicated: three voters remain three, even if one is lost, until it has been replaced.
-//! 3. A group's replicas are spread over as many zones as possible, and nodes have about the same
-//!    number of replicas.
+//! 3. A group's replicas are spread over as many zones as possible, no disk is above 80 %, and
+//!    nodes have about the same number of replicas.
 //! 4. Leaders are in the preferred zone, if there is one, and never on a witness.
 //! 5. Nodes lead about the same number of groups.
 //!
@@ -33,12 +33,14 @@ mod account_balance;
 mod action;
 mod auto_balance;
 mod cluster_index;
+mod disk_space;
 mod leader_backoff;
 mod leader_balance;
 mod leader_preference;
 mod loss_forecast;
 mod placement_input;
 mod plan;
+mod relief;
 mod replacement;
 mod replica_balance;
 mod shortage;
@@ -58,7 +60,7 @@ pub use loss_forecast::{
     LossImpact, MaskedFaults, groups_unwritable_without, node_loss_impacts, zone_loss_impacts,
 };
 pub use placement_input::{
-    NodePlacementState, PlacementGroup, PlacementInput, PlacementLearner, PlacementNode,
+    NodeDisk, NodePlacementState, PlacementGroup, PlacementInput, PlacementLearner, PlacementNode,
 };
 pub use plan::{
     ACTIONS_MAX, LEADER_TRANSFERS_MAX, LEARNERS_SYNCING_PER_NODE_MAX,
@@ -66,4 +68,6 @@ pub use plan::{
 };
 pub use replacement::{ReplacementObstacle, replacement_obstacle};
 pub use slot_balance::{PlannedSlotMove, count_misplaced_slots, plan_slot_move};
-pub use status::{StuckReplica, UnderReplicatedGroup, stuck_replicas, under_replicated_groups};
+pub use status::{
+    StuckReplica, UnderReplicatedGroup, missing_disk_space, stuck_replicas, under_replicated_groups,
+};

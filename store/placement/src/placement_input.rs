@@ -1,5 +1,7 @@
 //! Input of the planner.
 
+use std::collections::BTreeMap;
+
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{LeaderPreference, MaskedFaults};
@@ -23,6 +25,21 @@ pub struct PlacementInput {
     pub groups: Vec<PlacementGroup>,
     /// Latent faults, used only by the loss forecast and the status.
     pub masked_faults: MaskedFaults,
+    /// Disks of the nodes that have reported theirs. Without any, placement is by count alone.
+    pub disks: BTreeMap<NodeId, NodeDisk>,
+}
+
+/// One measurement of a node's disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeDisk {
+    /// Size of the file system.
+    pub total_bytes: u64,
+    /// Space that is not available for mail, including other data and the reserve.
+    pub used_bytes: u64,
+    /// Size of each replica, complete or not.
+    pub replica_bytes: BTreeMap<ShardId, u64>,
+    /// True while `used_bytes` still includes a replica that was dropped.
+    pub is_freeing: bool,
 }
 
 /// The planner's view of a node.

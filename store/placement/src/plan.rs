@@ -7,6 +7,7 @@ use mailrook_types::{NodeId, ShardId};
 use crate::{
     PlacementAction, PlacementGroup, PlacementInput, PlannedAction,
     cluster_index::{ClusterIndex, CountsByNode, count_of},
+    disk_space::BytesByNode,
     leader_backoff::next_backoff_transfer,
     leader_balance::LeaderAssignment,
     leader_preference::next_fail_back,
@@ -32,7 +33,7 @@ pub const LEARNERS_SYNCING_PER_NODE_MAX: u32 = 2;
 pub fn plan(input: &PlacementInput) -> Vec<PlannedAction> {
     let cluster = ClusterIndex::new(input);
     let mut counts = target::kept_replicas_per_node(&cluster);
-    let targets = targets(&cluster, &mut counts);
+    let targets = targets(&cluster, &mut counts, &mut BytesByNode::new());
     let mut leaders = LeaderAssignment::of(&cluster);
     let mut steps = next_steps(&cluster, &targets, &mut counts, &mut leaders);
     // The meta group comes first, because all other decisions depend on it.
@@ -65,11 +66,13 @@ pub fn plan(input: &PlacementInput) -> Vec<PlannedAction> {
 pub(crate) fn targets(
     cluster: &ClusterIndex<'_>,
     counts: &mut CountsByNode,
+    planned: &mut BytesByNode,
 ) -> BTreeMap<ShardId, TargetPlacement> {
     let there = cluster.groups.iter().filter(|(_, group)| !group.voters.is_empty());
-    let mut targets: BTreeMap<_, _> =
-        there.map(|(shard, group)| (*shard, TargetPlacement::of(cluster, group, counts))).collect();
-    balance_replicas(cluster, &mut targets, counts);
+    let mut targets: BTreeMap<_, _> = there
+        .map(|(shard, group)| (*shard, TargetPlacement::of(cluster, group, counts, planned)))
+        .collect();
+    balance_replicas(cluster, &mut targets, counts, planned);
     targets
 }
 
@@ -126,7 +129,7 @@ fn learner_sync_budget(cluster: &ClusterIndex<'_>) -> LearnerSyncBudget {
     budget
 }
 
-/// Plans the creation of a new group on the node with the fewest replicas.
+/// Plans the creation of a new group on the node with room and the fewest replicas.
 fn create_group_step(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -136,8 +139,10 @@ fn create_group_step(
     let fit = cluster.nodes().map(|node| node.id);
     let fit =
         fit.filter(|id| cluster.is_eligible(*id) && cluster.has_replica_capacity(*id, planned));
-    let node: NodeId =
-        fit.min_by_key(|id| (cluster.is_witness(*id), count_of(counts, *id), *id))?;
+    let node: NodeId = fit.min_by_key(|id| {
+        let space = cluster.space.rebuild_rank(group.shard, *id, &BytesByNode::new());
+        (cluster.is_witness(*id), space, count_of(counts, *id), *id)
+    })?;
     *counts.entry(node).or_default() += 1;
     *planned.entry(node).or_default() += 1;
     let shard = group.shard;

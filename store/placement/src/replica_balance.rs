@@ -2,7 +2,8 @@
 //!
 //! Each move decreases one of two quantities, and never increases the first: the number of pairs of
 //! a group's replicas that share a zone, and the sum of the squared replica counts of the nodes.
-//! This guarantees convergence.
+//! This guarantees convergence. Moves that [relieve a disk](crate::relief) come first. They may
+//! increase the second quantity, but are finite too, because no move fills a disk to that limit.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -11,11 +12,20 @@ use mailrook_types::{NodeId, ShardId};
 use crate::{
     LEARNERS_SYNCING_PER_NODE_MAX, PlacementGroup,
     cluster_index::{ClusterIndex, CountsByNode, count_of},
+    disk_space::{BytesByNode, MOVE_PERCENT, RELIEF_PERCENT},
+    relief::{best_relief, nodes_being_relieved, overfull_sources},
     target::TargetPlacement,
 };
 
 /// Maximum number of moves that one plan starts. Finding each takes a pass over all groups.
 const NEW_MOVES_MAX: usize = 2;
+
+/// Usage that separates the source of a move in progress from its target. It is below the limit
+/// that started the move, so that a fluctuating usage does not cancel it.
+const RESUME_PERCENT: u64 = RELIEF_PERCENT - 2;
+
+/// Difference in replica counts from which a move evens them out.
+const UNEVEN_MIN: u32 = 2;
 
 /// Benefit of a move: the reduction in same-zone pairs, then the difference in replica counts.
 type Gain = (usize, u32);
@@ -25,10 +35,15 @@ pub(crate) fn balance_replicas(
     cluster: &ClusterIndex<'_>,
     targets: &mut BTreeMap<ShardId, TargetPlacement>,
     counts: &mut CountsByNode,
+    planned: &mut BytesByNode,
 ) {
     let mut incoming = resume_moves(cluster, targets, counts);
     for _ in 0..NEW_MOVES_MAX {
-        let Some((shard, from, to)) = best_new_move(cluster, targets, counts) else {
+        let busy = nodes_being_relieved(cluster, targets);
+        // Counts are evened out last, because relief changes them.
+        let found = best_relief(cluster, targets, counts, planned, &busy)
+            .or_else(|| best_new_move(cluster, targets, counts, planned, busy.is_empty()));
+        let Some((shard, from, to)) = found else {
             break;
         };
         // Wait for the best node: a replica that went to another one might have to move again.
@@ -36,6 +51,7 @@ pub(crate) fn balance_replicas(
             break;
         }
         apply_move(targets, counts, shard, from, to);
+        *planned.entry(to).or_default() += cluster.space.shard_bytes(shard);
         *incoming.entry(to).or_default() += 1;
     }
 }
@@ -55,15 +71,30 @@ fn resume_moves(
         let holders = candidate_nodes(cluster, &target.replica_nodes, counts);
         let mut extra = group.possible_hosts();
         extra.retain(|id| {
-            let full = cluster.node(*id).is_none_or(|node| node.disk_full);
+            let full = cluster.is_full(*id) || cluster.space.exceeds(*id, RESUME_PERCENT);
             let has_failed = cluster.capabilities(group, *id).has_failed_tables();
             !target.includes(*id) && cluster.can_keep_replicas(*id) && !full && !has_failed
         });
-        let found = candidate_nodes(cluster, &extra, counts)
-            .into_iter()
-            .filter_map(|to| best_source(&holders, to))
-            .min_by_key(|(gain, from, to)| (Reverse(*gain), *from, *to));
-        if let Some((_, from, to)) = found {
+        let extra = candidate_nodes(cluster, &extra, counts);
+        let relief = |percent| {
+            extra.iter().find_map(|to| {
+                let (from, _) = overfull_sources(cluster, group, &holders, *to, percent).min()?;
+                Some((from, to.node))
+            })
+        };
+        let balance = || {
+            let moves = extra.iter().filter_map(|to| best_source(&holders, *to, UNEVEN_MIN));
+            let best = moves.min_by_key(|(gain, from, to)| (Reverse(*gain), *from, *to));
+            best.map(|(_, from, to)| (from, to))
+        };
+        // The source of a move may be restarting.
+        let unmeasured = || {
+            let from = holders.iter().find(|from| cluster.space.is_unmeasured(from.node))?;
+            let to = extra.iter().find(|to| zone_gain(&holders, *from, **to).is_some())?;
+            cluster.is_reachable(to.node).then_some((from.node, to.node))
+        };
+        let found = relief(RELIEF_PERCENT).or_else(balance);
+        if let Some((from, to)) = found.or_else(|| relief(RESUME_PERCENT)).or_else(unmeasured) {
             apply_move(targets, counts, *shard, from, to);
             *incoming.entry(to).or_default() += 1;
         }
@@ -92,21 +123,37 @@ fn matches_target(group: &PlacementGroup, target: &TargetPlacement) -> bool {
     same(&group.voters, &target.voters) && same(&group.voters, &target.replica_nodes)
 }
 
+/// Returns the nodes to which a replica may move, each with its room in bytes.
+pub(crate) fn move_targets<'v>(
+    cluster: &ClusterIndex<'v>,
+    counts: &CountsByNode,
+    planned: &BytesByNode,
+) -> Vec<(CandidateNode<'v>, u64)> {
+    let mut fit: Vec<NodeId> = cluster.nodes().map(|node| node.id).collect();
+    fit.retain(|id| {
+        cluster.is_eligible(*id)
+            && cluster.has_replica_capacity(*id, &CountsByNode::new())
+            && !cluster.space.is_unmeasured(*id)
+    });
+    let room = |to: CandidateNode<'v>| (to, cluster.space.room(to.node, MOVE_PERCENT, planned));
+    candidate_nodes(cluster, &fit, counts).into_iter().map(room).collect()
+}
+
 /// Finds the best new move among all groups.
 fn best_new_move(
     cluster: &ClusterIndex<'_>,
     targets: &BTreeMap<ShardId, TargetPlacement>,
     counts: &CountsByNode,
+    planned: &BytesByNode,
+    evens_out_counts: bool,
 ) -> Option<(ShardId, NodeId, NodeId)> {
-    let mut fit: Vec<NodeId> = cluster.nodes().map(|node| node.id).collect();
-    fit.retain(|id| {
-        cluster.is_eligible(*id) && cluster.has_replica_capacity(*id, &CountsByNode::new())
-    });
-    let mut fit = candidate_nodes(cluster, &fit, counts);
-    fit.sort_by_key(|place| (place.zone, place.copies, place.node));
-    // Within each zone, it is enough to consider the node with the fewest replicas that does not
-    // already host this group.
-    let zones: Vec<&[CandidateNode<'_>]> = fit.chunk_by(|a, b| a.zone == b.zone).collect();
+    let mut fit = move_targets(cluster, counts, planned);
+    fit.sort_by_key(|(place, _)| (place.zone, place.copies, place.node));
+    let zones: Vec<_> = fit.chunk_by(|(a, _), (b, _)| a.zone == b.zone).collect();
+    // A node that was relieved has few replicas, but no room for the largest. It gets none for its
+    // count, and the nodes that took its replicas need not pass them on.
+    let largest = cluster.space.largest_shard_bytes();
+    let uneven_min = UNEVEN_MIN + u32::from(fit.iter().any(|(_, room)| *room <= largest));
     let mut best = None;
     for (shard, group) in &cluster.groups {
         let Some(target) = targets.get(shard) else {
@@ -116,21 +163,27 @@ fn best_new_move(
             continue;
         }
         let holders = candidate_nodes(cluster, &target.replica_nodes, counts);
-        let open = zones.iter().filter_map(|zone| zone.iter().find(|to| !target.includes(to.node)));
-        for to in open {
-            let found = best_source(&holders, *to)
-                .map(|(gain, from, to)| (Reverse(gain), *shard, from, to));
-            best = match (best, found) {
-                (Some(best), Some(found)) => Some(found.min(best)),
-                (best, found) => best.or(found),
-            };
+        let bytes = cluster.space.shard_bytes(*shard);
+        for zone in &zones {
+            let open = zone.iter().filter(|(to, room)| bytes < *room && !target.includes(to.node));
+            for (to, room) in open {
+                let is_roomy = largest < *room;
+                let uneven_min = if is_roomy && evens_out_counts { uneven_min } else { u32::MAX };
+                let found = best_source(&holders, *to, uneven_min)
+                    .map(|(gain, from, to)| (Reverse(gain), *shard, from, to));
+                best = best.into_iter().chain(found).min();
+                // The zone's other nodes have more replicas.
+                if is_roomy {
+                    break;
+                }
+            }
         }
     }
     best.map(|(_, shard, from, to)| (shard, from, to))
 }
 
 /// True if the group matches its target, has no other replicas, and all its nodes are reachable.
-fn is_settled(
+pub(crate) fn is_settled(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
     target: &TargetPlacement,
@@ -145,13 +198,13 @@ fn is_settled(
 /// A node that could host a replica. Its data is looked up once, because 4,096 groups on hundreds
 /// of nodes yield many pairs.
 #[derive(Clone, Copy)]
-struct CandidateNode<'v> {
-    node: NodeId,
+pub(crate) struct CandidateNode<'v> {
+    pub(crate) node: NodeId,
     zone: &'v str,
-    copies: u32,
+    pub(crate) copies: u32,
 }
 
-fn candidate_nodes<'v>(
+pub(crate) fn candidate_nodes<'v>(
     cluster: &ClusterIndex<'v>,
     nodes: &[NodeId],
     counts: &CountsByNode,
@@ -168,13 +221,23 @@ fn candidate_nodes<'v>(
 fn best_source(
     holders: &[CandidateNode<'_>],
     to: CandidateNode<'_>,
+    uneven_min: u32,
 ) -> Option<(Gain, NodeId, NodeId)> {
     let moves = holders.iter().filter_map(|from| {
-        let others = || holders.iter().filter(|other| other.node != from.node);
-        let same_zone = |zone: &str| others().filter(|other| other.zone == zone).count();
-        let fewer = same_zone(from.zone).checked_sub(same_zone(to.zone))?;
+        let fewer = zone_gain(holders, *from, to)?;
         let more = from.copies.saturating_sub(to.copies);
-        (fewer > 0 || more >= 2).then_some(((fewer, more), from.node, to.node))
+        (fewer > 0 || more >= uneven_min).then_some(((fewer, more), from.node, to.node))
     });
     moves.min_by_key(|(gain, from, _)| (Reverse(*gain), *from))
+}
+
+/// Reduction in same-zone pairs by a move; `None` if the move would increase them.
+pub(crate) fn zone_gain(
+    holders: &[CandidateNode<'_>],
+    from: CandidateNode<'_>,
+    to: CandidateNode<'_>,
+) -> Option<usize> {
+    let others = || holders.iter().filter(|other| other.node != from.node);
+    let same_zone = |zone: &str| others().filter(|other| other.zone == zone).count();
+    same_zone(from.zone).checked_sub(same_zone(to.zone))
 }

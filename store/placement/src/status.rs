@@ -1,11 +1,15 @@
-//! Status for the operator: under-replicated groups and stuck replicas.
+//! Status for the operator: under-replicated groups, stuck replicas and missing disk space.
+
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use mailrook_types::{NodeId, ReplicaCapabilities, ShardId};
 
 use crate::{
     NodePlacementState, PlacementInput,
     cluster_index::{ClusterIndex, NodeAvailability},
+    disk_space::{BytesByNode, REBUILD_PERCENT, RELIEF_PERCENT},
     plan::targets,
+    relief::relievable_nodes,
     shortage::diagnose,
     target,
 };
@@ -28,7 +32,8 @@ pub struct UnderReplicatedGroup {
 /// Groups with fewer complete replicas than configured.
 pub fn under_replicated_groups(input: &PlacementInput) -> Vec<UnderReplicatedGroup> {
     let cluster = ClusterIndex::new(input);
-    let targets = targets(&cluster, &mut target::kept_replicas_per_node(&cluster));
+    let mut counts = target::kept_replicas_per_node(&cluster);
+    let targets = targets(&cluster, &mut counts, &mut BytesByNode::new());
     let want = cluster.replicas_wanted();
     let mut found = Vec::new();
     for (shard, group) in &cluster.groups {
@@ -63,7 +68,8 @@ pub struct StuckReplica {
 /// Returns the replicas that cannot be moved off their nodes. They block a drain from completing.
 pub fn stuck_replicas(input: &PlacementInput) -> Vec<StuckReplica> {
     let cluster = ClusterIndex::new(input);
-    let targets = targets(&cluster, &mut target::kept_replicas_per_node(&cluster));
+    let mut counts = target::kept_replicas_per_node(&cluster);
+    let targets = targets(&cluster, &mut counts, &mut BytesByNode::new());
     let mut found = Vec::new();
     for (shard, target) in &targets {
         let group = cluster.groups.get(shard);
@@ -100,4 +106,32 @@ fn stuck_reason(cluster: &ClusterIndex<'_>, node: NodeId, would_stop_writes: boo
         false => "and no other node can take over its replica: add a node, or make room on one",
     };
     format!("{name} {state}, {obstacle}")
+}
+
+/// Returns the bytes to add to each disk that no move can relieve, or that is the best place for
+/// missing replicas but too small for them.
+pub fn missing_disk_space(input: &PlacementInput) -> BTreeMap<NodeId, u64> {
+    let (cluster, mut planned) = (ClusterIndex::new(input), BytesByNode::new());
+    let targets = targets(&cluster, &mut target::kept_replicas_per_node(&cluster), &mut planned);
+    let (space, relievable) = (&cluster.space, relievable_nodes(&cluster, &targets, &planned));
+    let mut short: Vec<NodeId> = input.disks.keys().copied().collect();
+    short.retain(|id| {
+        space.exceeds(*id, RELIEF_PERCENT)
+            && cluster.can_keep_replicas(*id)
+            && !relievable.contains(id)
+    });
+    for (shard, target) in &targets {
+        let present = target.replica_nodes.iter().filter(|id| cluster.is_reachable(**id));
+        if present.count() >= cluster.replicas_wanted() {
+            continue;
+        }
+        let open = input.disks.keys().copied();
+        let open = open.filter(|id| cluster.can_keep_replicas(*id) && !target.includes(*id));
+        let best = open.min_by_key(|id| Reverse(space.room(*id, REBUILD_PERCENT, &planned)));
+        if let Some(id) = best {
+            short.extend(space.rebuild_rank(*shard, id, &planned).is_none().then_some(id));
+            *planned.entry(id).or_default() += space.shard_bytes(*shard);
+        }
+    }
+    short.into_iter().map(|id| (id, space.missing_bytes(id, &planned))).collect()
 }

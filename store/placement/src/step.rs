@@ -6,6 +6,7 @@ use crate::{
     LEARNERS_SYNCING_PER_NODE_MAX, LEARNERS_SYNCING_PER_SENDER_MAX, PlacementAction,
     PlacementGroup, PlannedAction,
     cluster_index::{ClusterIndex, CountsByNode, NodeAvailability, count_of},
+    disk_space::RELIEF_PERCENT,
     target::{TargetPlacement, fallback_voters, is_ready_to_vote},
 };
 
@@ -265,6 +266,9 @@ fn reason_to_add(
         NodeAvailability::Draining => format!("{name} replaces {old}, which is being drained"),
         _ if cluster.capabilities(group, *leaves).has_failed_tables() => {
             format!("{name} replaces {old}, whose tables have failed")
+        }
+        NodeAvailability::Available if cluster.space.exceeds(*leaves, RELIEF_PERCENT) => {
+            format!("{name} replaces {old}, whose disk is over {RELIEF_PERCENT} % full")
         }
         NodeAvailability::Available if cluster.zone(node) != cluster.zone(*leaves) => {
             format!("{name} replaces {old}, to spread replicas across zones")

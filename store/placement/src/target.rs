@@ -7,6 +7,7 @@ use mailrook_types::NodeId;
 use crate::{
     PlacementGroup,
     cluster_index::{ClusterIndex, CountsByNode, NodeAvailability, count_of},
+    disk_space::BytesByNode,
     placement_input::quorum_size,
 };
 
@@ -24,11 +25,12 @@ pub(crate) struct TargetPlacement {
 
 impl TargetPlacement {
     /// Computes a target that keeps as many of the group's members as possible. `counts` holds the
-    /// replica counts across all groups, and is updated with any new replicas.
+    /// replica counts across all groups, and is updated with any new replicas, as is `planned`.
     pub(crate) fn of(
         cluster: &ClusterIndex<'_>,
         group: &PlacementGroup,
         counts: &mut CountsByNode,
+        planned: &mut BytesByNode,
     ) -> TargetPlacement {
         if !cluster.can_make_progress(group) {
             // Nothing can be changed now, so no capacity is reserved.
@@ -41,8 +43,8 @@ impl TargetPlacement {
             };
         }
         let mut holders = staying_voters(cluster, group, counts);
-        add_holders(cluster, group, &mut holders, counts);
-        replace_failed_holders(cluster, group, &mut holders, counts);
+        add_holders(cluster, group, &mut holders, counts, planned);
+        replace_failed_holders(cluster, group, &mut holders, counts, planned);
         let voters = choose_voters(cluster, group, &holders);
         TargetPlacement { replica_nodes: holders, voters, is_move: false }
     }
@@ -128,12 +130,15 @@ fn add_holders(
     group: &PlacementGroup,
     holders: &mut Vec<NodeId>,
     counts: &mut CountsByNode,
+    planned: &mut BytesByNode,
 ) {
     while holders.len() < cluster.replicas_wanted() {
-        let Some((_, id)) = best_candidate(cluster, group, holders, counts, |_| true) else {
+        let Some((_, id)) = best_candidate(cluster, group, holders, counts, planned, |_| true)
+        else {
             break;
         };
         holders.push(id);
+        cluster.space.reserve(group, id, planned);
         *counts.entry(id).or_default() += 1;
     }
 }
@@ -145,6 +150,7 @@ fn replace_failed_holders(
     group: &PlacementGroup,
     holders: &mut Vec<NodeId>,
     counts: &mut CountsByNode,
+    planned: &mut BytesByNode,
 ) {
     let is_spare = |id: NodeId| {
         can_take_replica(cluster, group, id) && !cluster.capabilities(group, id).has_failed_tables()
@@ -156,11 +162,13 @@ fn replace_failed_holders(
         voters.retain(|id| id != failed);
         if holders.contains(failed)
             && cluster.can_commit(group, &voters, quorum)
-            && let Some((class, spare)) = best_candidate(cluster, group, &staying, counts, is_spare)
+            && let Some((class, spare)) =
+                best_candidate(cluster, group, &staying, counts, planned, is_spare)
             && (class == CandidateClass::Learner || group.overdue_repairs.contains(failed))
         {
             // The failed replica stays counted, so that its node attracts no others.
             *counts.entry(spare).or_default() += 1;
+            cluster.space.reserve(group, spare, planned);
             staying.push(spare);
             *holders = staying;
         }
@@ -173,15 +181,18 @@ fn best_candidate(
     group: &PlacementGroup,
     holders: &[NodeId],
     counts: &CountsByNode,
+    planned: &BytesByNode,
     is_allowed: impl Fn(NodeId) -> bool,
 ) -> Option<(CandidateClass, NodeId)> {
     let open = cluster.nodes().map(|node| node.id);
     let open = open.filter(|id| !holders.contains(id) && is_allowed(*id));
-    let classed = open.filter_map(|id| Some((candidate_class(cluster, group, id)?, id)));
+    let classed = open.filter_map(|id| Some((candidate_class(cluster, group, id, planned)?, id)));
     classed.min_by_key(|(class, id)| {
         let same_zone = cluster.count_in_same_zone(*id, holders);
         let last_resort = *class == CandidateClass::FullLearner;
-        (last_resort, same_zone, *class, count_of(counts, *id), *id)
+        let is_new = *class == CandidateClass::Other;
+        let space = cluster.space.rebuild_rank(group.shard, *id, planned).filter(|_| is_new);
+        (last_resort, same_zone, *class, space, count_of(counts, *id), *id)
     })
 }
 
@@ -201,6 +212,7 @@ fn candidate_class(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
     id: NodeId,
+    planned: &BytesByNode,
 ) -> Option<CandidateClass> {
     if group.learner(id).is_some() && cluster.can_keep_replicas(id) {
         let full = cluster.node(id).is_some_and(|node| node.disk_full);
@@ -212,6 +224,7 @@ fn candidate_class(
     if group.assigned_nodes.contains(&id) {
         return Some(CandidateClass::Recorded);
     }
+    cluster.space.rebuild_rank(group.shard, id, planned)?;
     cluster.has_replica_capacity(id, &CountsByNode::new()).then_some(CandidateClass::Other)
 }
 
@@ -222,7 +235,8 @@ pub(crate) fn can_take_replica(
     group: &PlacementGroup,
     id: NodeId,
 ) -> bool {
-    candidate_class(cluster, group, id).is_some_and(|class| class != CandidateClass::FullLearner)
+    let class = candidate_class(cluster, group, id, &BytesByNode::new());
+    class.is_some_and(|class| class != CandidateClass::FullLearner)
 }
 
 /// True if the node's learner can be promoted to voter now.

@@ -211,6 +211,7 @@ impl World {
             replicas_wanted: 3,
             heal_after_ms: 600_000,
             groups_per_node_max: 64,
+            disks: [].into(),
             leader_preference: LeaderPreference::default(),
             masked_faults: MaskedFaults::default(),
             nodes: running.into_iter().map(running_node).collect(),

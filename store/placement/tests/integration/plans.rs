@@ -32,6 +32,7 @@ fn view(count: u64, groups: &[&str]) -> PlacementInput {
         replicas_wanted: 3,
         heal_after_ms: HEAL_AFTER_MS,
         groups_per_node_max: 64,
+        disks: [].into(),
         masked_faults: MaskedFaults::default(),
         leader_preference: LeaderPreference::default(),
         nodes: (1..=count).map(node).collect(),

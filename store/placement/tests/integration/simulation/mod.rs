@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
 mod accounts;
+mod disks;
 mod model;
 mod rules;
 mod settled;

@@ -12,7 +12,7 @@ use mailrook_types::{NodeId, ShardId};
 pub const STEP_MS: u64 = 5_000;
 pub const HEAL_AFTER_MS: u64 = 30_000;
 /// Steps until a learner is filled.
-const FILL_STEPS: u32 = 2;
+pub const FILL_STEPS: u32 = 2;
 /// Zone whose nodes are witnesses.
 pub const WITNESS_ZONE: u8 = 4;
 
@@ -56,6 +56,7 @@ pub enum Event {
 pub struct Model {
     pub now_ms: u64,
     pub copies: u8,
+    pub nodes_max: usize,
     pub preferred_zone: Option<u8>,
     pub nodes: BTreeMap<NodeId, Node>,
     pub groups: BTreeMap<ShardId, Group>,
@@ -67,6 +68,7 @@ impl Model {
         let mut model = Model {
             now_ms: 0,
             copies: 3,
+            nodes_max: 8,
             preferred_zone: None,
             nodes: BTreeMap::new(),
             groups: BTreeMap::new(),
@@ -87,7 +89,7 @@ impl Model {
     pub fn happen(&mut self, event: &Event) {
         let now_ms = self.now_ms;
         match event {
-            Event::Join(zone) if self.nodes.len() < 8 => {
+            Event::Join(zone) if self.nodes.len() < self.nodes_max => {
                 let id = NodeId(self.nodes.len() as u64 + 1);
                 let node = Node {
                     zone: *zone,
@@ -213,6 +215,7 @@ impl Model {
             replicas_wanted: self.copies,
             heal_after_ms: HEAL_AFTER_MS,
             groups_per_node_max: 64,
+            disks: BTreeMap::new(),
             masked_faults: MaskedFaults::default(),
             leader_preference: LeaderPreference {
                 zone: self.preferred_zone.map(|zone| format!("zone-{zone}")),

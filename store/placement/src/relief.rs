@@ -1,0 +1,107 @@
+//! Moves replicas off nodes whose disks are too full.
+//!
+//! A node gives away one replica at a time, and the next only once the space of the last is free.
+//! Otherwise it would give away more than it has to, and then attract replicas again.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use mailrook_types::{NodeId, ShardId};
+
+use crate::{
+    PlacementGroup,
+    cluster_index::{ClusterIndex, CountsByNode},
+    disk_space::{BytesByNode, RELIEF_PERCENT},
+    replica_balance::{CandidateNode, candidate_nodes, is_settled, move_targets, zone_gain},
+    target::TargetPlacement,
+};
+
+/// Returns the overfull nodes that are moving a replica away, or freeing its space.
+pub(crate) fn nodes_being_relieved(
+    cluster: &ClusterIndex<'_>,
+    targets: &BTreeMap<ShardId, TargetPlacement>,
+) -> BTreeSet<NodeId> {
+    let is_leaving = |id: NodeId, shard: &ShardId| {
+        let known = cluster.groups.get(shard).zip(targets.get(shard));
+        known.is_some_and(|(group, target)| group.in_joint_config || !target.includes(id))
+    };
+    let relieved = cluster.input.disks.iter().filter(|(id, disk)| {
+        cluster.space.exceeds(**id, RELIEF_PERCENT)
+            && (disk.is_freeing || disk.replica_bytes.keys().any(|shard| is_leaving(**id, shard)))
+    });
+    relieved.map(|(id, _)| *id).collect()
+}
+
+/// Finds the best move that relieves a node which is not `busy`: by zones, then to the node with
+/// the fewest replicas, and then of the largest replica.
+pub(crate) fn best_relief(
+    cluster: &ClusterIndex<'_>,
+    targets: &BTreeMap<ShardId, TargetPlacement>,
+    counts: &CountsByNode,
+    planned: &BytesByNode,
+    busy: &BTreeSet<NodeId>,
+) -> Option<(ShardId, NodeId, NodeId)> {
+    let fit = move_targets(cluster, counts, planned);
+    let moves = targets.iter().filter_map(|(shard, target)| {
+        let group = cluster.groups.get(shard)?;
+        let is_overfull = |id: &NodeId| cluster.space.exceeds(*id, RELIEF_PERCENT);
+        if !group.voters.iter().any(is_overfull) || !is_settled(cluster, group, target) {
+            return None;
+        }
+        let holders = candidate_nodes(cluster, &target.replica_nodes, counts);
+        let bytes = cluster.space.shard_bytes(*shard);
+        let open = fit.iter().filter(|(to, room)| bytes < *room && !target.includes(to.node));
+        let moves = open.filter_map(|(to, _)| {
+            let (from, gain) =
+                overfull_sources(cluster, group, &holders, *to, RELIEF_PERCENT).min()?;
+            let rank = (Reverse(gain), to.copies, Reverse(bytes));
+            (!busy.contains(&from)).then_some((rank, (*shard, from, to.node)))
+        });
+        moves.min()
+    });
+    moves.min().map(|(_, found)| found)
+}
+
+/// Returns the holders above `percent` that the zones allow to move their replica to `to`, each
+/// with the gain for the zones. Callers take the lowest ID, so that all plans agree on the source.
+pub(crate) fn overfull_sources(
+    cluster: &ClusterIndex<'_>,
+    group: &PlacementGroup,
+    holders: &[CandidateNode<'_>],
+    to: CandidateNode<'_>,
+    percent: u64,
+) -> impl Iterator<Item = (NodeId, usize)> {
+    let space = &cluster.space;
+    let overfull = holders.iter().filter(move |from| {
+        space.exceeds(from.node, percent) && !space.is_negligible(group.shard, from.node)
+    });
+    overfull.filter_map(move |from| Some((from.node, zone_gain(holders, *from, to)?)))
+}
+
+/// Returns the overfull nodes of which some replica fits on another node.
+pub(crate) fn relievable_nodes(
+    cluster: &ClusterIndex<'_>,
+    targets: &BTreeMap<ShardId, TargetPlacement>,
+    planned: &BytesByNode,
+) -> BTreeSet<NodeId> {
+    let counts = CountsByNode::new();
+    let fit = move_targets(cluster, &counts, planned);
+    let mut found = nodes_being_relieved(cluster, targets);
+    for (shard, target) in targets {
+        let is_open =
+            |id: &NodeId| cluster.space.exceeds(*id, RELIEF_PERCENT) && !found.contains(id);
+        let Some(group) = cluster.groups.get(shard).filter(|it| it.voters.iter().any(is_open))
+        else {
+            continue;
+        };
+        let holders = candidate_nodes(cluster, &target.replica_nodes, &counts);
+        let bytes = cluster.space.shard_bytes(*shard);
+        for (to, _) in fit.iter().filter(|(to, room)| bytes < *room && !target.includes(to.node)) {
+            let sources = overfull_sources(cluster, group, &holders, *to, RELIEF_PERCENT);
+            found.extend(sources.map(|(from, _)| from));
+        }
+    }
+    found
+}
