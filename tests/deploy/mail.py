@@ -146,10 +146,14 @@ def check_rolling_update(nodes, passwords):
     """
     senders = [Sender(node) for node in nodes]
     await_progress(senders)
+    # The wiped node replaces its former self after this time.
+    nodes[1].run("mailrook", "cluster", "set", "--heal-after", "5s")
     # After the wipe, the others stop first, so that the quorum depends on the rebuilt replicas.
     steps = [(0, True)] + [(index, False) for index in reversed(range(len(nodes)))]
     for index, wipe in steps:
         nodes[index].recreate(wipe)
+        if wipe:
+            nodes[1].run("mailrook", "cluster", "set", "--heal-after", "10m")
         say(f"{'wiped' if wipe else 'recreated'} node {index + 1}")
         await_progress(senders)
     for sender in senders:

@@ -7,9 +7,10 @@ use std::{
 
 use mailrook_admin_cluster::{ScrubService, collect_faults};
 use mailrook_config::Config;
-use mailrook_formation::{FormationService, NodeSetup, RunningMember};
+use mailrook_formation::{FormationService, NodeSetup, Replacement, RunningMember};
 use mailrook_store_api::meta::FeatureLevels;
 use mailrook_supervisor::Supervisor;
+use mailrook_trace::{Actor, AuditLog, AuditOutcome};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -30,7 +31,6 @@ pub fn node_setup(config: &Config, levels: FeatureLevels) -> NodeSetup {
         store_dir: config.store_dir(),
         cluster_dir: config.cluster_dir(),
         shards: u32::try_from(config.store.shards).unwrap_or(u32::MAX),
-        may_create: config.store.create,
         founders: config.cluster.founders.clone(),
         seeds: config.cluster.seeds.clone(),
     }
@@ -85,13 +85,33 @@ impl StoreServices {
 }
 
 /// Enables the replacement of wiped nodes, and follows the secret file.
-pub(super) fn start_jobs(jobs: &mut Supervisor, store: &StoreServices, scrub: &Arc<ScrubService>) {
+pub(super) fn start_jobs(
+    jobs: &mut Supervisor,
+    store: &StoreServices,
+    scrub: &Arc<ScrubService>,
+    audit: AuditLog,
+) {
     let Some(service) = store.formation() else {
         return;
     };
     let (local, scrub) = (store.local(), Arc::clone(scrub));
     service.set_fault_source(Box::new(move |state| collect_faults(state, &local, &scrub)));
     jobs.spawn("cluster-secret", Arc::clone(service), |service| service.watch_secret());
+    jobs.spawn("replacement-audit", (Arc::clone(service), audit), |(service, audit)| {
+        Box::pin(audit_replacements(service, audit))
+    });
+}
+
+async fn audit_replacements(service: &FormationService, audit: &AuditLog) {
+    while let Some(Replacement { former, error }) = service.next_replacement().await {
+        // The previous release could not read a new kind of actor.
+        let actor =
+            Actor::Unix { user: "(cluster)".to_owned(), login: None, is_login_verified: false };
+        let subject =
+            format!("{} at {}, by an empty node of that name", former.name, former.address);
+        let entry = audit.begin(actor, "node-replace", Some(subject));
+        audit.finish(entry, error.map_or(AuditOutcome::Done, AuditOutcome::Failed)).await;
+    }
 }
 
 /// Returns a callback that shows the reason for a wait in the status and the log.

@@ -47,26 +47,69 @@ fn until_status_says(node: &Node, words: &str) {
 }
 
 #[test]
-fn founders_wait_for_each_other_and_serve_only_with_three_voters() {
+fn founders_wait_for_each_other_and_an_empty_node_for_its_namesake() {
     let mut machines = configured(3, 3);
+    let (data, unmounted) = (machines.data("n3"), machines.data("unmounted"));
     let nodes = &mut machines.nodes;
-    edit(&nodes[2], "[store]\n", "[store]\ncreate = false\n");
-    nodes.iter_mut().for_each(Node::serve);
-    let reason = "store.create = false forbids";
-    nodes[0].until_not_ready(reason);
-    until_status_says(&nodes[0], reason);
+    nodes[..2].iter_mut().for_each(Node::serve);
+    let reason = format!("founder {}", addresses(nodes)[2]);
+    nodes[0].until_not_ready(&reason);
+    until_status_says(&nodes[0], &reason);
     let (_, greeting) = Session::open(nodes[0].port("smtp"));
     assert!(greeting.starts_with("421"), "{greeting}");
-    assert!(nodes[0].log().contains(reason));
+    assert!(nodes[0].log().contains(&reason));
 
-    nodes[2].kill();
-    edit(&nodes[2], "create = false\n", "");
     nodes[2].serve();
     nodes[0].until_started();
     let status = nodes[0].json(&["status", "--json"]).unwrap();
     let groups = status["cluster"]["groups"].as_array().unwrap();
     let voters = groups.iter().map(|group| group["voters"].as_array().unwrap().len());
     assert_eq!(Vec::from_iter(voters), [3, 3, 3], "{status}");
+
+    nodes.iter().for_each(Node::until_ready);
+    nodes[2].stop();
+    fs::rename(&data, &unmounted).unwrap();
+    edit(&nodes[2], "[store]\n", "[store]\ncreate = false\n");
+    assert!(nodes[2].refused(&["serve"]).contains("is its disk mounted?"));
+    edit(&nodes[2], "create = false\n", "");
+    let remedy = "mailrook node replace n3 --keep-secret";
+    let start_empty = |node: &mut Node| {
+        node.serve();
+        until_status_says(node, remedy);
+        assert!(node.log().contains(remedy));
+    };
+    start_empty(&mut nodes[2]);
+    nodes[2].kill();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&unmounted, &data).unwrap();
+    nodes[2].serve();
+    nodes[2].until_ready();
+
+    // Either ends the wait, and leaves an audit entry.
+    let replace = ["node", "replace", "n3", "--keep-secret"];
+    let expire = ["cluster", "set", "--heal-after", "1s"];
+    for (command, entry) in
+        [(replace, "n3, keep-secret"), (expire, "by an empty node of that name")]
+    {
+        nodes[0].until_copies(&["n1", "n2", "n3"]);
+        nodes[2].stop();
+        fs::remove_dir_all(&data).unwrap();
+        start_empty(&mut nodes[2]);
+        nodes[0].done(&command);
+        nodes[2].until_started();
+        wait_until(TIMEOUT, entry, || {
+            let log = nodes[0].done(&["audit", "--json"]);
+            log.contains(entry).then_some(()).ok_or(log)
+        })
+        .unwrap();
+    }
+    // The short `--heal-after` also ends the wait of automatic rebalancing.
+    wait_until(TIMEOUT, "two shards per node", || {
+        let status = nodes[0].json(&["status", "--json"]).unwrap_or_default();
+        let groups = status["cluster"]["groups"].as_array().map(Vec::len);
+        (groups == Some(7)).then_some(()).ok_or(status.to_string())
+    })
+    .unwrap();
 }
 
 #[test]

@@ -79,12 +79,6 @@ impl NodeSetup {
     }
 
     fn veto(&self) -> Option<String> {
-        if !self.may_create {
-            return Some(
-                "store.create = false forbids founding a cluster: check that its disk is mounted"
-                    .to_owned(),
-            );
-        }
         if self.member.front.is_some() {
             return Some("a founder needs \"store\" in its `roles`".to_owned());
         }

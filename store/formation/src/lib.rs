@@ -10,6 +10,7 @@
 //! *Architecture Invariant:* this crate knows no mail, and never deletes a store. Its decisions use
 //! no socket, disk or clock.
 
+mod absences;
 mod commitment;
 mod decision;
 mod empty_node;
@@ -23,8 +24,9 @@ mod setup;
 mod tests;
 
 pub use error::FormationError;
+pub use revocation::keep_secret_at_removal;
 pub use secret::{check_secret_file, generate_secret, secret_fingerprint};
-pub use service::{FaultSource, FormationService, RunningMember};
+pub use service::{FaultSource, FormationService, Replacement, RunningMember};
 pub use setup::{NodeSetup, SetupOutcome};
 
 /// Callback that receives the reason for a wait, at each attempt.

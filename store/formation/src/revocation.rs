@@ -1,12 +1,16 @@
 //! Revocation of cluster secrets.
 //!
 //! A secret is valid only in the *era* in which a member first saw it. An era ends when an
-//! administrator removes a node or starts a CA rotation. It is derived from the node records and the
-//! CA, so no command can forget to end it.
+//! administrator removes a node, unless the secret is explicitly kept, or starts a CA rotation. It
+//! is derived from the node records and the CA, so no command can forget to end it.
 
 use std::collections::BTreeMap;
 
 use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{NodeRecord, NodeState},
+};
 use mailrook_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +26,32 @@ const SETTLED_AFTER_MS: u64 = 3_600_000;
 
 /// Times at which nodes were removed.
 pub(crate) type Removals = BTreeMap<NodeId, Timestamp>;
+
+/// Lets the secret survive the imminent removal of `node`, one of the cluster's `nodes`.
+///
+/// # Errors
+/// Fails if the directory cannot be reached.
+pub async fn keep_secret_at_removal(
+    directory: &dyn AccountDirectory,
+    node: NodeId,
+    nodes: &[NodeRecord],
+) -> Result<(), StoreError> {
+    let removals = removals(nodes);
+    let announced = SECRET_HISTORY.update(directory, |history| {
+        let mut history = history.unwrap_or_default();
+        history.announce_replacement(node, Timestamp::now(), &removals);
+        Ok::<_, StoreError>(Some(history))
+    });
+    announced.await.map(drop)
+}
+
+pub(crate) fn removals(nodes: &[NodeRecord]) -> Removals {
+    let removed = nodes.iter().filter_map(|node| match node.state {
+        NodeState::Removed { at } => Some((node.id, at)),
+        _ => None,
+    });
+    removed.collect()
+}
 
 /// Secrets that the cluster has seen, and the removals that did not revoke them.
 #[derive(Default, Serialize, Deserialize)]

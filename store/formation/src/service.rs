@@ -19,20 +19,25 @@ use mailrook_placement::MaskedFaults;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{NodeRecord, NodeState, meta_command},
+    meta::{NodeRecord, meta_command},
 };
 use mailrook_transport::{
     ChannelBinding, ClusterNetwork, FormationHandler, JoinToken, NodeRequestError,
 };
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 
 use crate::{
-    FormationError, NodeSetup, WaitObserver, commitment,
+    FormationError, NodeSetup, WaitObserver,
+    absences::Absences,
+    commitment,
     decision::{MachineState, unreplicated_groups},
     protocol::{Request, Response, VerifiedRequest, failed},
-    revocation::{Removals, SECRET_HISTORY},
+    revocation::{SECRET_HISTORY, removals},
     secret::ClusterSecret,
 };
 
@@ -42,7 +47,7 @@ const FORMING: Setting<'static, usize> = Setting::new("cluster-forming", Codec::
 /// Interval between checks of a new cluster's replicas.
 const FORMING_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Interval between checks of the secret file.
+/// Interval between checks of the secret file, and of which nodes are unreachable.
 const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Lifetime of a token, which its recipient uses at once.
@@ -50,6 +55,9 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Time after which a silent directory is reported to the joining node.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of replacements that wait for their audit entry: one per node of the largest cluster.
+const UNAUDITED_MAX: usize = 1_000;
 
 const NO_DIRECTORY: &str = "it is starting, or the cluster has no quorum: start the other members, \
                             or see docs/guides/cluster/forming.md if their data is lost";
@@ -72,6 +80,14 @@ pub struct RunningMember {
     pub credentials: Arc<NodeCredentialStore>,
 }
 
+/// Removal of a node in favour of an empty one of the same name.
+pub struct Replacement {
+    /// The former node.
+    pub former: NodeRecord,
+    /// Error of the removal, which may have taken effect nevertheless.
+    pub error: Option<String>,
+}
+
 /// Serves formation requests on a member. Until it is [started](FormationService::start), it only
 /// reports that the cluster exists.
 pub struct FormationService {
@@ -80,17 +96,24 @@ pub struct FormationService {
     member: OnceLock<RunningMember>,
     faults: OnceLock<FaultSource>,
     secret_problem: Mutex<Option<String>>,
+    absences: Mutex<Absences>,
+    replaced: mpsc::Sender<Replacement>,
+    unaudited: tokio::sync::Mutex<mpsc::Receiver<Replacement>>,
 }
 
 impl FormationService {
     /// Creates the service of a member of `cluster`.
     pub fn new(cluster: u128, secret_file: PathBuf) -> Arc<FormationService> {
+        let (replaced, unaudited) = mpsc::channel(UNAUDITED_MAX);
         Arc::new(FormationService {
             cluster,
             secret_file,
             member: OnceLock::new(),
             faults: OnceLock::new(),
             secret_problem: Mutex::default(),
+            absences: Mutex::default(),
+            replaced,
+            unaudited: unaudited.into(),
         })
     }
 
@@ -135,13 +158,15 @@ impl FormationService {
     }
 
     /// Follows the secret file, so that the next removal or CA rotation revokes its contents even if
-    /// no node has joined with them. Never returns.
+    /// no node has joined with them. Also times the absences of nodes. Never returns.
     pub fn watch_secret(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             loop {
                 match self.check_secret_file().await {
-                    // An unreachable directory is reported separately.
-                    Err(FormationError::Unreachable(_)) => {}
+                    // An unreachable directory is reported separately. This member may be cut off.
+                    Err(FormationError::Unreachable(_)) => {
+                        *self.absences.lock() = Absences::default()
+                    }
                     checked => {
                         *self.secret_problem.lock() = checked.err().map(|error| error.to_string());
                     }
@@ -156,6 +181,11 @@ impl FormationService {
         self.secret_problem.lock().clone()
     }
 
+    /// Waits for the next replacement that this member has made, which the caller must audit.
+    pub async fn next_replacement(&self) -> Option<Replacement> {
+        self.unaudited.lock().await.recv().await
+    }
+
     fn member(&self) -> Result<&RunningMember, FormationError> {
         self.member.get().ok_or_else(|| failed(NO_DIRECTORY))
     }
@@ -164,6 +194,7 @@ impl FormationService {
         let secret = ClusterSecret::read(&self.secret_file)?;
         let member = self.member()?;
         let nodes = node_records(&*member.directory).await?;
+        self.absences.lock().observe(&member.unreached(&nodes));
         member.adopt_secret(&secret, &nodes).await
     }
 
@@ -180,7 +211,9 @@ impl FormationService {
         let former =
             (nodes.iter()).find(|node| node.is_member() && node.name.eq_ignore_ascii_case(name));
         if let Some(former) = former {
-            member.check_replaceable(former, self.faults.get()).await?;
+            self.absences.lock().observe(&member.unreached(&nodes));
+            let absent_for = self.absences.lock().of(former.id);
+            member.check_replaceable(former, absent_for, self.faults.get()).await?;
         }
         let ca = member.credentials.status().issuer;
         let ca = ca.ok_or_else(|| failed("it is renewing its certificate"))?;
@@ -192,7 +225,11 @@ impl FormationService {
         member.adopt_secret(secret, &node_records(&*member.directory).await?).await?;
         // Last, because it cannot be undone.
         if let Some(former) = former {
-            member.remove_former(former, &removals(&nodes)).await?;
+            let audit = self.replaced.try_reserve().map_err(|_| failed("it is starting"))?;
+            let removed = member.remove_former(former, &nodes).await;
+            let error = removed.as_ref().err().map(ToString::to_string);
+            audit.send(Replacement { former: former.clone(), error });
+            removed?;
         }
         Ok(token)
     }
@@ -270,12 +307,4 @@ impl RunningMember {
             .await?;
         Ok(())
     }
-}
-
-fn removals(nodes: &[NodeRecord]) -> Removals {
-    let removed = nodes.iter().filter_map(|node| match node.state {
-        NodeState::Removed { at } => Some((node.id, at)),
-        _ => None,
-    });
-    removed.collect()
 }

@@ -21,8 +21,6 @@ pub struct NodeSetup {
     pub cluster_dir: PathBuf,
     /// Number of shards of a new cluster.
     pub shards: u32,
-    /// False forbids a founding, except by [`NodeSetup::init`].
-    pub may_create: bool,
     /// Addresses of the nodes that found the cluster together.
     pub founders: Vec<String>,
     /// Further addresses at which members may be found.

@@ -1,38 +1,43 @@
 //! Removes the former identity of a node that has returned empty.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_control::ClusterState;
 use mailrook_placement::{MaskedFaults, ReplacementObstacle, replacement_obstacle};
 use mailrook_store_api::{
-    DirectoryCalls, StoreError,
+    DirectoryCalls,
     meta::{NodeRecord, meta_command},
 };
 use mailrook_transport::LinkRoute;
-use mailrook_types::Timestamp;
+use mailrook_types::{NodeId, Timestamp};
 
 use super::{FORMING, FaultSource, RunningMember};
-use crate::{
-    FormationError,
-    protocol::failed,
-    revocation::{Removals, SECRET_HISTORY},
-};
+use crate::{FormationError, protocol::failed, revocation::keep_secret_at_removal};
 
 /// Time for a node that has just joined to become reachable. It exceeds the timeout of a formation
 /// request, so that a node's own late request cannot remove it.
 const STARTING_MS: u64 = 15_000;
 
 impl RunningMember {
-    /// Checks that `former` is gone, and that no group needs it.
+    /// Members that this node reaches neither directly nor through a relay.
+    pub(super) fn unreached(&self, nodes: &[NodeRecord]) -> BTreeSet<NodeId> {
+        let members = nodes.iter().filter(|node| node.is_member()).map(|node| node.id);
+        members.filter(|node| self.network.route(*node) == LinkRoute::Unreached).collect()
+    }
+
+    /// Checks that `former` has been gone for long enough, and that no group needs it.
     pub(super) async fn check_replaceable(
         &self,
         former: &NodeRecord,
+        absent_for: Duration,
         source: Option<&FaultSource>,
     ) -> Result<(), FormationError> {
         let state = self.cluster_state().await?;
         let mut input = state.to_planner_view(|_| Duration::ZERO);
+        let heal_after = Duration::from_millis(input.heal_after_ms);
         // A cluster that is still forming holds no mail, and runs no scrub.
-        if FORMING.get(&*self.directory).await?.is_none() {
+        let may_hold_mail = FORMING.get(&*self.directory).await?.is_none();
+        if may_hold_mail {
             let source = source.ok_or_else(|| failed("it is starting"))?;
             let faults = source(state.clone()).await;
             input.masked_faults = distrust_silent_nodes(faults, &state);
@@ -55,6 +60,13 @@ impl RunningMember {
                 "shard {shard} has no intact replica without it: see `mailrook status` on a member, \
                  or bring back its disk"
             ),
+            None if may_hold_mail && absent_for < heal_after => format!(
+                "it has not been unreachable for --heal-after ({} s) yet, and its data may be intact: \
+                 check that its disk is mounted. If the data is lost, run `mailrook node replace {} \
+                 --keep-secret` on a member to end this wait",
+                heal_after.as_secs(),
+                former.name
+            ),
             None if may_be_starting(former, &state) => {
                 "it has just joined, and may be starting".to_owned()
             }
@@ -68,15 +80,9 @@ impl RunningMember {
     pub(super) async fn remove_former(
         &self,
         former: &NodeRecord,
-        removals: &Removals,
+        nodes: &[NodeRecord],
     ) -> Result<(), FormationError> {
-        SECRET_HISTORY
-            .update(&*self.directory, |history| {
-                let mut history = history.unwrap_or_default();
-                history.announce_replacement(former.id, Timestamp::now(), removals);
-                Ok::<_, StoreError>(Some(history))
-            })
-            .await?;
+        keep_secret_at_removal(&*self.directory, former.id, nodes).await?;
         let remove = meta_command::remove_lost_node(former.id);
         self.directory.write(remove).await??;
         tracing::warn!(node = %former.id, name = former.name, "a node returned empty; replacing its former identity");

@@ -43,8 +43,8 @@ fn founding_needs_every_founder_to_answer_agree_and_commit() {
     for other in [None, Some(FoundingId(8))] {
         assert_waits(&with(seen(empty(2, 3, other))), "once all have committed");
     }
-    let veto = Some("store.create".to_owned());
-    assert_waits(&with(seen(EmptyState { veto, ..committed(2) })), "store.create");
+    let veto = Some("no store role".to_owned());
+    assert_waits(&with(seen(EmptyState { veto, ..committed(2) })), "no store role");
 }
 
 #[test]
