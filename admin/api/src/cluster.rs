@@ -239,6 +239,9 @@ pub struct ClusterNodeStatus {
     /// Free disk space for replicas; `None` if the node is unreachable or is not a storage node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free_bytes: Option<u64>,
+    /// Usage of a storage node's disk; `None` if it was not reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<NodeDiskStatus>,
     /// Set while clients are being drained from the node, regardless of `state`.
     #[serde(default)]
     pub client_drain: Option<ClientDrainStatus>,
@@ -287,6 +290,20 @@ impl ClusterNodeStatus {
     }
 }
 
+/// Usage of a node's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeDiskStatus {
+    /// Size of the file system.
+    pub total_bytes: u64,
+    /// Space that is not available for mail, including other data and the reserve.
+    pub used_bytes: u64,
+    /// Size of the node's replicas.
+    pub replica_bytes: u64,
+    /// Space to add to the disk, because no other node has room for its replicas or missing ones.
+    pub missing_bytes: u64,
+}
+
 /// Recent latencies of a node's slowest replica. An unfinished operation counts with its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -325,6 +342,9 @@ pub struct RaftGroupStatus {
     /// True while a membership change is in progress.
     pub changing: bool,
     pub last_index: u64,
+    /// Size of the largest replica on disk; `None` if it was not reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
 }
 
 /// Impact of losing a node.
@@ -370,12 +390,18 @@ impl ZoneLossImpact {
     }
 }
 
+/// Default rate of automatic rebalancing: 180 GB per day, or a sixtieth of a gigabit link.
+pub const AUTO_REBALANCE_BYTES_PER_SECOND: u64 = 2 << 20;
+
 /// State of automatic rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AutoRebalanceStatus {
     /// Limit on the average transfer rate of the account moves that automatic rebalancing starts.
     pub bytes_per_second: u64,
+    /// True if shards are added as nodes join and mail grows.
+    #[serde(default)]
+    pub adds_shards: bool,
     /// Description of the last reported activity.
     pub activity: String,
 }

@@ -8,8 +8,8 @@ use std::{
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, ClientDrainStatus, ClusterNodeStatus, ShardVerification,
-    VerificationVerdict,
+    AUTO_REBALANCE_BYTES_PER_SECOND, AdminReply, AdminRequest, ClientDrainStatus,
+    ClusterNodeStatus, ShardVerification, VerificationVerdict,
 };
 use mailrook_config::{ByteSize, TimeSpan};
 use mailrook_doctor::{CLOCK_OFF_MS, clock_off};
@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::{
     CliError, Context, confirm, erasure, moves,
-    output::{counted, shard_name, table},
+    output::{counted, human_bytes, shard_name, table},
     vip,
 };
 
@@ -28,7 +28,7 @@ pub enum ClusterCommand {
     /// Change cluster settings
     #[command(
         after_help = "Examples:\n  mailrook cluster set --replicas 5\n  mailrook cluster set --heal-after \
-         30m\n  mailrook cluster set --shards 16\n  mailrook cluster set --preferred-zone east\n  \
+         30m\n  mailrook cluster set --shards auto\n  mailrook cluster set --preferred-zone east\n  \
          mailrook cluster set --auto-rebalance on\n\nThe number of shards can be increased, but \
          never decreased."
     )]
@@ -127,9 +127,9 @@ pub struct SetArguments {
     /// Time a node may be down before its replicas are rebuilt on other nodes, such as 10m
     #[arg(long, value_parser = TimeSpan::parse)]
     pub heal_after: Option<TimeSpan>,
-    /// Number of shards
-    #[arg(long)]
-    pub shards: Option<u32>,
+    /// Number of shards; "auto" adds them as needed, and turns automatic rebalancing on
+    #[arg(long, value_name = "auto|NUMBER", value_parser = ShardCount::parse)]
+    pub shards: Option<ShardCount>,
     /// Zone to keep all shard leaders in when possible; "none" spreads the leaders over all zones
     #[arg(long, value_name = "ZONE|none", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub preferred_zone: Option<String>,
@@ -143,8 +143,25 @@ pub struct SetArguments {
     pub upgrade_after: Option<TimeSpan>,
 }
 
-/// Rate for `--auto-rebalance on`: 180 GB per day, or a sixtieth of a gigabit link.
-const AUTO_REBALANCE_BYTES_PER_SECOND: u64 = 2 << 20;
+/// Value of `--shards`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShardCount {
+    /// As many as the nodes and the mail need.
+    Auto,
+    /// This many.
+    Fixed(u32),
+}
+
+impl ShardCount {
+    fn parse(text: &str) -> Result<ShardCount, String> {
+        match text.eq_ignore_ascii_case("auto") {
+            true => Ok(ShardCount::Auto),
+            false => {
+                text.parse().map(ShardCount::Fixed).map_err(|_| "expected auto or a number".into())
+            }
+        }
+    }
+}
 
 /// Parses the value of `--auto-rebalance` into bytes per second; 0 is off.
 fn parse_auto_rebalance(text: &str) -> Result<u64, String> {
@@ -223,6 +240,9 @@ pub enum NodeCommand {
         /// writes
         #[arg(long)]
         force: bool,
+        /// Do not revoke the cluster secret: only the data is lost, and the machine is still yours
+        #[arg(long)]
+        keep_secret: bool,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -247,7 +267,11 @@ pub enum NodeCommand {
 pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), CliError> {
     match command {
         ClusterCommand::Set { change: arguments, force, yes } => {
-            if let Some(shards) = arguments.shards
+            let shards = match arguments.shards {
+                Some(ShardCount::Fixed(shards)) => Some(shards),
+                _ => None,
+            };
+            if let Some(shards) = shards
                 && confirm::can_ask(yes)
             {
                 confirm::ask(&format!(
@@ -258,7 +282,8 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
             let request = AdminRequest::ClusterSet {
                 copies: arguments.copies,
                 heal_after_ms: arguments.heal_after.map(ms),
-                shards: arguments.shards,
+                shards,
+                auto_shards: arguments.shards == Some(ShardCount::Auto),
                 preferred_zone: (arguments.preferred_zone).map(|zone| match zone.as_str() {
                     "none" => String::new(),
                     _ => zone,
@@ -330,7 +355,7 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
             };
             done(context, &request, said)
         }
-        NodeCommand::Replace { name, force, yes } => {
+        NodeCommand::Replace { name, force, keep_secret, yes } => {
             if confirm::can_ask(yes) {
                 confirm::ask(&format!(
                     "Permanently remove {name} from the cluster? Its replicas are abandoned, and \
@@ -338,11 +363,14 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
                      instead."
                 ))?;
             }
-            let said = format!(
+            let mut said = format!(
                 "Removed {name} from the cluster. Its replicas are rebuilt as soon as another node \
-                 can take them: see `mailrook status`.\n{SECRET_REVOKED}"
+                 can take them: see `mailrook status`."
             );
-            done(context, &AdminRequest::NodeReplace { name, force }, said)
+            if !keep_secret {
+                said += &format!("\n{SECRET_REVOKED}");
+            }
+            done(context, &AdminRequest::NodeReplace { name, force, keep_secret }, said)
         }
         NodeCommand::Remove { name, yes } => {
             if confirm::can_ask(yes) {
@@ -434,6 +462,9 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
             },
             node.copies.to_string(),
             node.leads.to_string(),
+            node.disk.map_or("-".to_owned(), |disk| human_bytes(disk.replica_bytes)),
+            (node.disk.and_then(|disk| disk.used_bytes.checked_div(disk.total_bytes / 100)))
+                .map_or("-".to_owned(), |percent| format!("{percent}%")),
             node.lag.to_string(),
             ms(node.latency.map(|latency| latency.fsync_ms)),
             ms(node.latency.map(|latency| latency.read_ms)),
@@ -445,8 +476,8 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
     let is_shown = |node: &&ClusterNodeStatus| all || node.state != "removed";
     let rows: Vec<_> = nodes.iter().filter(is_shown).map(row).collect();
     let heads = [
-        "NODE", "STATE", "ROLES", "REPLICAS", "LEADS", "BEHIND", "FSYNC", "READ", "RTT", "ZONE",
-        "ADDRESS",
+        "NODE", "STATE", "ROLES", "REPLICAS", "LEADS", "DATA", "DISK", "BEHIND", "FSYNC", "READ",
+        "RTT", "ZONE", "ADDRESS",
     ];
     table(&heads, &rows, "There are no nodes.")
 }

@@ -373,11 +373,12 @@ fn groups(groups: &[RaftGroupStatus]) -> String {
             group.leader.clone().unwrap_or("none".to_owned()),
             group.term.to_string(),
             group.last_index.to_string(),
+            group.bytes.map_or("-".to_owned(), human_bytes),
             format!("{}{learners}", group.voters.join(", ")),
         ]
     };
     let rows: Vec<_> = groups.iter().map(row).collect();
-    let heads = ["SHARD", "LEADER", "TERM", "ENTRIES", "REPLICAS"];
+    let heads = ["SHARD", "LEADER", "TERM", "ENTRIES", "SIZE", "REPLICAS"];
     table(&heads, &rows, "no groups")
 }
 
@@ -389,7 +390,9 @@ fn upkeep(cluster: &ClusterStatus) -> String {
     }
     if let Some(auto) = &cluster.auto_rebalance {
         let rate = human_bytes(auto.bytes_per_second);
-        text += &format!("\nAutomatic rebalancing, up to {rate} per second: {}", auto.activity);
+        let shards = if auto.adds_shards { " and shards" } else { "" };
+        text +=
+            &format!("\nAutomatic rebalancing{shards}, up to {rate} per second: {}", auto.activity);
     }
     if let Some(ca) = &cluster.ca {
         text += &format!("\nCA {}", &ca.fingerprint[..16.min(ca.fingerprint.len())]);

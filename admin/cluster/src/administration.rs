@@ -116,7 +116,12 @@ impl ClusterAdministration {
         Ok((Secret::new(token.encode().to_string()), expires))
     }
 
-    async fn remove_lost(&self, name: &str, force: bool) -> Result<(), AdminError> {
+    async fn remove_lost(
+        &self,
+        name: &str,
+        force: bool,
+        keep_secret: bool,
+    ) -> Result<(), AdminError> {
         let view = self.view().await?;
         Feature::LostNodes.require(view.settings.feature_level)?;
         let members = view.nodes.iter().filter(|node| node.is_member());
@@ -138,6 +143,10 @@ impl ClusterAdministration {
             }
         }
         check_replaceable(&remaining, record, reached_by, force)?;
+        if keep_secret {
+            mailrook_formation::keep_secret_at_removal(&*self.directory, record.id, &view.nodes)
+                .await?;
+        }
         let remove = meta_command::remove_lost_node(record.id);
         self.directory.write(remove).await??;
         Ok(())
@@ -230,8 +239,13 @@ impl ClusterHost for ClusterAdministration {
         self.make_token(lifetime).boxed()
     }
 
-    fn replace(&self, name: String, force: bool) -> BoxFuture<'_, Result<(), AdminError>> {
-        async move { self.remove_lost(&name, force).await }.boxed()
+    fn replace(
+        &self,
+        name: String,
+        force: bool,
+        keep_secret: bool,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        async move { self.remove_lost(&name, force, keep_secret).await }.boxed()
     }
 
     fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{
     BlockedReplicaMoves, ClusterCaStatus, ClusterNodeStatus, ClusterStatus, MissingReplicas,
-    NodeLatency, NodeLossImpact, RaftGroupStatus, ReplicaDigest, ShardVerification,
+    NodeDiskStatus, NodeLatency, NodeLossImpact, RaftGroupStatus, ReplicaDigest, ShardVerification,
     VerificationVerdict, ZoneLossImpact,
 };
 use mailrook_cluster::{NodeHealth, RaftRole};
@@ -14,7 +14,8 @@ use mailrook_control::{
 };
 use mailrook_placement::{
     LeaderPreference, LossImpact, MaskedFaults, PlacementInput, UnderReplicatedGroup,
-    node_loss_impacts, plan, stuck_replicas, under_replicated_groups, zone_loss_impacts,
+    missing_disk_space, node_loss_impacts, plan, stuck_replicas, under_replicated_groups,
+    zone_loss_impacts,
 };
 use mailrook_store_api::meta::{ClusterTrust, NodeRecord, NodeState, StorelessNodeRoles};
 use mailrook_transport::ClusterCertificate;
@@ -61,6 +62,7 @@ pub fn status(
     let witnesses = &plans.leader_preference.witnesses;
     let mut missing = under_replicated_groups(&plans);
     missing.extend(unrestored_groups(view));
+    let missing_space = missing_disk_space(&plans);
     ClusterStatus {
         copies: view.settings.copies,
         heal_after_ms: view.settings.heal_after_ms,
@@ -70,6 +72,12 @@ pub fn status(
         nodes: (view.nodes.iter())
             .map(|record| ClusterNodeStatus {
                 witness: witnesses.contains(&record.id),
+                disk: plans.disks.get(&record.id).map(|disk| NodeDiskStatus {
+                    total_bytes: disk.total_bytes,
+                    used_bytes: disk.used_bytes,
+                    replica_bytes: disk.replica_bytes.values().sum(),
+                    missing_bytes: missing_space.get(&record.id).copied().unwrap_or(0),
+                }),
                 ..node(view, record, papers)
             })
             .collect(),
@@ -219,6 +227,7 @@ fn node(
         feature_level_max: Some(record.levels.highest),
         disk_free_bytes: (report.filter(|_| record.has_store()))
             .map(|report| report.disk_free_bytes),
+        disk: None,
         client_drain: None,
         reachable: report.is_some(),
         reached_by: None,
@@ -276,7 +285,12 @@ fn groups(view: &ClusterState, names: &NodeNames) -> Vec<RaftGroupStatus> {
         let leader = group.leader.filter(|leader| {
             (view.repair(group.shard, *leader)).is_none_or(|repair| !repair.is_log_only)
         });
+        let bytes = |id: &u64| {
+            let usage = view.reports.get(&NodeId(*id))?.disk_usage.as_ref()?;
+            usage.replica_bytes.get(&group.shard).copied()
+        };
         RaftGroupStatus {
+            bytes: status.and_then(|status| status.voters.iter().filter_map(bytes).max()),
             shard: group.shard.0,
             leader: leader.map(|leader| name_of(names, leader)),
             term: status.map_or(0, |status| status.term),

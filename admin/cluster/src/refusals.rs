@@ -132,6 +132,7 @@ mod tests {
             let report = NodeReport {
                 disk_full: false,
                 disk_free_bytes: 1 << 40,
+                disk_usage: None,
                 groups: vec![status],
                 health: None,
                 repairs: Vec::new(),

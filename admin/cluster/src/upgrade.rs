@@ -161,6 +161,7 @@ mod tests {
         let report = NodeReport {
             disk_full: false,
             disk_free_bytes: 0,
+            disk_usage: None,
             groups: Vec::new(),
             health: None,
             repairs: Vec::new(),

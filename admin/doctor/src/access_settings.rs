@@ -14,7 +14,7 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
             Severity::Advice,
             "`filter.trusted` includes loopback, so mail from a local proxy or tunnel bypasses the \
              spam filter, and is forwarded as authenticated.",
-            "Remove loopback from `trusted` in `[filter]` on every node; `trusted = []` trusts no \
+            "Remove it: `mailrook config set filter.trusted '[]'` trusts no \
              network. Local programs can use sendmail, or get an `[[smtp_client]]` entry.",
         );
     }
@@ -27,7 +27,7 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
             Severity::Warning,
             "Without `oauth.subject_claim`, single sign-on and mail clients bind an account \
              separately, so the next owner of its address can log in by the way that is unused.",
-            "Set it on every node to a claim that is the same in all tokens, and restart. \"sub\" \
+            "Set it to a claim that is the same in all tokens, and restart. \"sub\" \
              keeps the bindings; after another, such as Entra ID's \"oid\", run `mailrook account \
              sso rebind --all`.",
         );

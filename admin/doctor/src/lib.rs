@@ -12,6 +12,7 @@
 mod access_settings;
 mod account_sync;
 mod block_lists;
+mod capacity;
 mod certificate;
 mod certificate_names;
 mod client_records;

@@ -71,11 +71,16 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         }
     });
     notes.subsystem(Subsystem::Disk, |notes| judge_disk(notes, status));
+    if status.node["disk_full"].as_bool() != Some(true) {
+        notes.subsystem(Subsystem::Capacity, |notes| super::capacity::judge_own(notes, status));
+    }
     if let Some(unreached) = &status.cluster_unreached {
         notes.subsystem(Subsystem::Replica, |notes| judge_cut_off(notes, unreached));
     }
     if let Some(cluster) = &status.cluster {
         notes.subsystem(Subsystem::Replica, |notes| judge_cluster(notes, cluster));
+        notes
+            .subsystem(Subsystem::Capacity, |notes| super::capacity::judge_cluster(notes, cluster));
     }
     if let Some(upgrade) = &status.upgrade {
         notes.subsystem(Subsystem::Server, |notes| super::upgrade::judge(notes, upgrade));

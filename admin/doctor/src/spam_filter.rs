@@ -51,9 +51,8 @@ pub(super) fn judge(
             "The spam filter queries no DNS blocklist, so it does not recognise known sources of \
              spam.",
             "Check the terms of use of a list, and use a resolver of your own, such as unbound. \
-             Then add a table `[[filter.list]]` to the configuration of each front node, for \
-             example with `zone = \"zen.spamhaus.org\"` and `codes = [\"127.0.0.2=4.0\", \
-             \"127.0.0.3=3.0\", \"127.0.0.4=4.0\"]`, and restart the node. See docs/guides/inbound/spam.md.",
+             Then run `mailrook setup --blocklist spamhaus`, or set `filter.list`: see \
+             docs/guides/inbound/spam.md.",
         ),
     }
     notes.into_findings()
@@ -67,8 +66,8 @@ pub(super) fn judge_hooks(config: &Config) -> Vec<Finding> {
             notes.add(
                 Severity::Advice,
                 format!("The rspamd filter {} does not learn from users' reports.", hook.name),
-                "Add the address of rspamd's controller to its `[[hook]]` on every node, for \
-                 example `controller = \"127.0.0.1:11334\"`, and restart the node.",
+                "Add the address of rspamd's controller to its `[[hook]]`, for \
+                 example `controller = \"127.0.0.1:11334\"`, and restart the nodes.",
             );
         }
     }
@@ -148,7 +147,7 @@ mod tests {
     #[test]
     fn filter_without_a_blocklist_gets_an_example() {
         for points in [None, Some(-20)] {
-            assert!(advice(200, 200, points).contains("[[filter.list]]"));
+            assert!(advice(200, 200, points).contains("`filter.list`"));
         }
     }
 }

@@ -141,7 +141,7 @@ fn advice(status: &ServerStatus) -> Vec<Finding> {
         add(
             Subsystem::Backup,
             "No backup is scheduled.",
-            "Set `to` and `recipients` under [backup] on every node: see docs/guides/operations/backup.md.",
+            "Run `mailrook setup --backup DIR` on every node: see docs/guides/operations/backup.md.",
         );
     }
     advice

@@ -160,7 +160,7 @@ pub fn merge_reports(
     for (name, report) in others {
         // Each node has its own disk, so identical disk findings are not duplicates.
         let is_shared = |problem: &Finding| {
-            problem.subsystem != Some(Subsystem::Disk)
+            !matches!(problem.subsystem, Some(Subsystem::Disk | Subsystem::Capacity))
                 && own.problems.iter().any(|own| own.found == problem.found)
         };
         for problem in report.problems.iter().filter(|problem| !is_shared(problem)) {

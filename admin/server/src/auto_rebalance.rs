@@ -1,5 +1,5 @@
 //! Automatic rebalancing: the leader of the meta group plans account moves about once an hour, and requests them a
-//! few at a time.
+//! few at a time. It first adds the shards that the cluster needs.
 //!
 //! The plan is kept only in memory, and cluster health is checked before each batch. A failure,
 //! disabling rebalancing or a leader change therefore discards the plan, leaving at most one batch
@@ -12,7 +12,8 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{
-    AutoRebalanceStatus, ClusterNodeStatus, ClusterStatus, ServerStatus, Subsystem,
+    AUTO_REBALANCE_BYTES_PER_SECOND, AutoRebalanceStatus, ClusterNodeStatus, ClusterStatus,
+    ServerStatus, Subsystem,
 };
 use mailrook_placement::{AccountUsage, AutoBalancer, PlannedAccountMove};
 use mailrook_store_api::{
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 
 use super::{
     account_pins::{PlacedBy, RECORDS_AT_ONCE},
+    auto_shards::{SETTING_AUTO_SHARDS, auto_shards_command, shards_wanted},
     request_handler::{AdminError, RequestHandler},
 };
 
@@ -136,6 +138,13 @@ impl AutoRebalancer {
         }
         let room = room_bytes(cluster);
         if self.is_plan_due() {
+            let adds_shards = cluster.auto_rebalance.as_ref().is_some_and(|auto| auto.adds_shards);
+            if let Some(to) = shards_wanted(cluster).filter(|_| adds_shards) {
+                admin.change(MetaCommand::AddShards { to }).await?;
+                tracing::info!(to, "rebalancing: adding shards");
+                self.healthy_since = None;
+                return Ok(format!("growing to {to} shards"));
+            }
             let started = Instant::now();
             let planned = self.make_plan(admin, room).await;
             let failed_before = std::mem::replace(&mut self.has_failed_to_plan, planned.is_err());
@@ -239,8 +248,16 @@ pub async fn fetch_auto_rebalance(
     let activity = directory.text_setting(SETTING_ACTIVITY).await?;
     Ok(Some(AutoRebalanceStatus {
         bytes_per_second,
+        adds_shards: directory.setting(SETTING_AUTO_SHARDS).await?.is_some(),
         activity: activity.unwrap_or_else(|| "starting".to_owned()),
     }))
+}
+
+/// Builds the directory commands with which a new site rebalances, and adds shards, by itself.
+pub fn auto_rebalance_founding() -> Vec<MetaCommand> {
+    let mut commands = auto_rebalance_commands(AUTO_REBALANCE_BYTES_PER_SECOND);
+    commands.push(auto_shards_command(true));
+    commands
 }
 
 /// Builds the directory commands that set the rate limit; 0 turns automatic rebalancing off.

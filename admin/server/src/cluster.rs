@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus, LocalClusterView, MissingReplicas,
-    VerificationVerdict, list_shards,
+    AUTO_REBALANCE_BYTES_PER_SECOND, AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus,
+    LocalClusterView, MissingReplicas, VerificationVerdict, list_shards,
 };
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
@@ -18,6 +18,7 @@ use murder_proxy_sessions::ClientDrain;
 
 use super::{
     auto_rebalance::auto_rebalance_commands,
+    auto_shards::auto_shards_command,
     node_name::find_node,
     request_handler::{AdminError, AdminResult, ClusterHost, DONE, RequestHandler, no_handler},
 };
@@ -36,6 +37,7 @@ impl RequestHandler {
             copies: None,
             heal_after_ms: None,
             shards: None,
+            auto_shards: false,
             preferred_zone: None,
             auto_rebalance_bytes_per_second: None,
             upgrade_after_ms: Some(ms),
@@ -99,8 +101,8 @@ impl RequestHandler {
                 let _ = self.change(ClientDrain::command(node.id, None)).await;
                 Ok(removed)
             }
-            AdminRequest::NodeReplace { name, force } => {
-                cluster.replace(name, force).await?;
+            AdminRequest::NodeReplace { name, force, keep_secret } => {
+                cluster.replace(name, force, keep_secret).await?;
                 Ok(DONE)
             }
             AdminRequest::ClusterRotateCa => {
@@ -111,6 +113,7 @@ impl RequestHandler {
                 copies,
                 heal_after_ms,
                 shards,
+                auto_shards,
                 preferred_zone,
                 auto_rebalance_bytes_per_second: rate,
                 upgrade_after_ms,
@@ -123,12 +126,22 @@ impl RequestHandler {
                 asked.check(&now)?;
                 self.check_first_replication(&asked, &now).await?;
                 let preferred_zone = preferred_zone.map(|zone| preferred_zone_command(&now, zone));
+                if auto_shards {
+                    Feature::AutoShards.require(now.feature_level)?;
+                }
+                if auto_shards && (shards.is_some() || rate == Some(0)) {
+                    let text = "automatic shards need automatic rebalancing, and take no number";
+                    return Err(AdminError::Refused(text.to_owned()));
+                }
+                let needs_rate = auto_shards && now.auto_rebalance.is_none();
+                let rate = rate.or(needs_rate.then_some(AUTO_REBALANCE_BYTES_PER_SECOND));
                 if rate.is_some_and(|rate| rate > 0) {
                     Feature::AutoRebalance.require(now.feature_level)?;
                 }
                 let commands = [
                     copies.map(MetaCommand::SetCopies),
                     heal_after_ms.map(|ms| MetaCommand::SetHealAfter { ms }),
+                    (auto_shards || shards.is_some()).then(|| auto_shards_command(auto_shards)),
                     shards.map(|to| MetaCommand::AddShards { to }),
                     preferred_zone.transpose()?,
                 ];
@@ -321,22 +334,31 @@ fn check_disks(now: &ClusterStatus, copies: u8, mail_bytes: u64) -> Result<(), A
     Ok(())
 }
 
+/// Counts the nodes that take replicas.
+pub(super) fn storage_nodes(now: &ClusterStatus) -> usize {
+    now.nodes.iter().filter(|node| node.state == "active" && node.front.is_none()).count()
+}
+
+/// Number of shards that `nodes` can hold. Unless forced, they also fit after the loss of a node.
+pub(super) fn shard_capacity(nodes: usize, copies: u8, force: bool) -> usize {
+    // With fewer nodes than replicas, each node holds one replica.
+    let copies = usize::from(copies).min(nodes).max(1);
+    // A lost replica is rebuilt only from another one, and on a node that has none.
+    let reserves_room = !force && (2..nodes).contains(&copies);
+    (nodes - usize::from(reserves_room)) * SHARDS_MAX as usize / copies
+}
+
 /// Refuses shard and replica counts that exceed the nodes' capacity: the replicas would never be
-/// created, and shards cannot be removed. Unless forced, they must also fit after the loss of a node.
+/// created, and shards cannot be removed.
 fn check_room(
     now: &ClusterStatus,
     shards: usize,
     copies: u8,
     force: bool,
 ) -> Result<(), AdminError> {
-    let able = |node: &&ClusterNodeStatus| node.state == "active" && node.front.is_none();
-    let nodes = now.nodes.iter().filter(able).count();
-    // With fewer nodes than replicas, each node holds one replica.
+    let nodes = storage_nodes(now);
+    let [max, safe_max] = [true, force].map(|force| shard_capacity(nodes, copies, force));
     let copies = usize::from(copies).min(nodes).max(1);
-    let max = nodes * SHARDS_MAX as usize / copies;
-    // A lost replica is rebuilt only from another one, and on a node that has none.
-    let reserves_room = !force && (2..nodes).contains(&copies);
-    let safe_max = (nodes - usize::from(reserves_room)) * SHARDS_MAX as usize / copies;
     if shards <= safe_max {
         return Ok(());
     }
@@ -371,6 +393,7 @@ mod tests {
             witness: false,
             feature_level_max: None,
             disk_free_bytes: None,
+            disk: None,
             client_drain: None,
             reachable: true,
             reached_by: None,
@@ -392,6 +415,7 @@ mod tests {
             learners: Vec::new(),
             changing: false,
             last_index: 0,
+            bytes: None,
         };
         ClusterStatus {
             copies: 3,
@@ -409,6 +433,25 @@ mod tests {
             losing_zones: Vec::new(),
             preferred_zone: None,
             auto_rebalance: None,
+        }
+    }
+
+    #[test]
+    fn automatic_shards_follow_nodes_and_bytes_within_the_limit_of_cluster_set() {
+        const GB: u64 = 1_000_000_000;
+        for (nodes, shards, bytes, expected) in [
+            (3, 8, 249 * GB, None),
+            (5, 8, 0, Some(10)),
+            (3, 8, 250 * GB, Some(9)),
+            (3, 8, 750 * GB, Some(25)),
+            (3, 8, 9_000 * GB, Some(63)),
+            (3, 63, 9_000 * GB, None),
+            (5, 8, 9_000 * GB, Some(84)),
+        ] {
+            let mut now = status(nodes, shards);
+            now.groups.iter_mut().for_each(|group| group.bytes = Some(bytes));
+            assert_eq!(crate::auto_shards::shards_wanted(&now), expected, "{nodes}, {bytes}");
+            check_room(&now, expected.unwrap_or(shards) as usize, 3, false).unwrap();
         }
     }
 

@@ -52,6 +52,8 @@ pub enum Subsystem {
     Backend,
     /// Snapshots, the log archive, pruning and verification.
     Backup,
+    /// Disks that are filling up, long before mail is refused.
+    Capacity,
     /// Certificates in use.
     Certificate,
     /// Clocks of the nodes.
@@ -85,10 +87,11 @@ pub enum Subsystem {
 
 impl Subsystem {
     /// All subsystems.
-    pub const ALL: [Subsystem; 17] = [
+    pub const ALL: [Subsystem; 18] = [
         Subsystem::Acme,
         Subsystem::Backend,
         Subsystem::Backup,
+        Subsystem::Capacity,
         Subsystem::Certificate,
         Subsystem::Clock,
         Subsystem::Configuration,
@@ -111,6 +114,7 @@ impl Subsystem {
             Subsystem::Acme => "acme",
             Subsystem::Backend => "backend",
             Subsystem::Backup => "backup",
+            Subsystem::Capacity => "capacity",
             Subsystem::Certificate => "certificate",
             Subsystem::Clock => "clock",
             Subsystem::Configuration => "configuration",

@@ -151,8 +151,10 @@ tests:
   - name: little free space
     interval: 1m
     input_series:
-      - series: 'mailrook_disk_free_bytes{job="mailrook", instance="n1"}'
-        values: 9000000000x15 4000000000x15
+      - series: 'mailrook_disk_used_ratio{job="mailrook", instance="n1"}'
+        values: 0.79x15 0.8x15
+      - series: 'mailrook_disk_days_left{job="mailrook", instance="n1"}'
+        values: 12x30
     alert_rule_test:
       - alertname: MailrookDiskLow
         eval_time: 15m
@@ -161,7 +163,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: mailrook, instance: n1, severity: warning }
             exp_annotations:
-              summary: "n1 has less than 5 GB free"
+              summary: "The disk of n1 is at least 80 % full"
+              description: "Days left at the last week's growth: 12"
 
   - name: verification is overdue
     interval: 1m

@@ -77,12 +77,16 @@ groups:
           summary: "Mail is held as undeliverable; run `mailrook queue list --reason undeliverable`"
 
       - alert: MailrookDiskLow
-        expr: mailrook_disk_free_bytes < 5e9
+        expr: mailrook_disk_used_ratio >= 0.8
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has less than 5 GB free"
+          summary: "The disk of {{ $labels.instance }} is at least 80 % full"
+          description: >-
+            {{ with printf "mailrook_disk_days_left{job=%q,instance=%q}" $labels.job $labels.instance | query -}}
+            Days left at the last week's growth: {{ first . | value }}
+            {{- else }}No forecast{{ end }}
 
       # Five days more than the default of backup.verify_every.
       - alert: MailrookBackupNotVerified

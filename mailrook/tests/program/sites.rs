@@ -64,7 +64,16 @@ fn two_sites_with_a_witness_fail_over_and_back() {
     let refusal = west.refused(&["cluster", "set", "--preferred-zone", "far"]);
     assert!(refusal.contains("east, west"), "{refusal}");
     // The fail-back delay is no longer than heal_after.
-    west.done(&["cluster", "set", "--preferred-zone", "east", "--heal-after", "1s"]);
+    west.done(&[
+        "cluster",
+        "set",
+        "--preferred-zone",
+        "east",
+        "--heal-after",
+        "1s",
+        "--auto-rebalance",
+        "off",
+    ]);
     west.done(&["domain", "add", "example.test"]);
     let user = "alice@example.test";
     add_account(west, user);
@@ -120,16 +129,7 @@ fn auto_rebalance_moves_accounts_unless_pinned() {
     deliver(node.port("smtp"), large, &line.repeat(800));
     node.done(&["mailbox", "move", small, "--to", &format!("shard:{crowded}")]);
 
-    node.done(&[
-        "cluster",
-        "set",
-        "--replicas",
-        "1",
-        "--heal-after",
-        "1s",
-        "--auto-rebalance",
-        "on",
-    ]);
+    node.done(&["cluster", "set", "--replicas", "1", "--heal-after", "1s"]);
     wait_until(TIMEOUT, "the move", || {
         let has_moved = shard_of(large) != crowded;
         has_moved.then_some(()).ok_or_else(|| node.run(&["status"]).1)

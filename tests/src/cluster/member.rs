@@ -213,6 +213,11 @@ impl Member {
         }
         self.control.load(&mut command);
         command.arg("serve");
+        // The tests expect the defaults, not the values that a new site stores.
+        command.env("MAILROOK__IMAP__SEARCH_VISIBLE_TEXT", "false");
+        if !fs::read_to_string(&self.config)?.contains("trusted = ") {
+            command.env("MAILROOK__FILTER__TRUSTED", "127.0.0.0/8,::1/128");
+        }
         if [PLANT, "MAILROOK_FEATURE_LEVEL_MAX"]
             .iter()
             .any(|name| self.environment.contains_key(*name))
@@ -354,7 +359,7 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
         chain = options.certificate.chain,
         key = options.certificate.key,
         shards = options.shards,
-        reserve = DISK_RESERVE_MEBIBYTES,
+        reserve = DISK_RESERVE_MEBIBYTES.min(options.disk_mebibytes.unwrap_or(u64::MAX) / 16),
         settings = options.settings,
         store_settings = options.store_settings,
     )

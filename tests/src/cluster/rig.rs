@@ -42,6 +42,8 @@ pub struct ClusterOptions {
     pub accounts: usize,
     /// Size of each node's disk in MiB, if these should be small enough to fill.
     pub disk_mebibytes: Option<u64>,
+    /// Size of the last node's disk in MiB, if it differs.
+    pub last_disk_mebibytes: Option<u64>,
     /// Number of shards.
     pub shards: u32,
     /// Environment variables of the nodes.
@@ -75,6 +77,7 @@ impl Default for ClusterOptions {
             nodes: 3,
             accounts: 30,
             disk_mebibytes: None,
+            last_disk_mebibytes: None,
             shards: 4,
             environment: HashMap::new(),
             connections_max: None,
@@ -155,7 +158,9 @@ impl Cluster {
         let options = MemberOptions {
             number,
             folder: &folder,
-            disk_mebibytes: self.options.disk_mebibytes,
+            disk_mebibytes: (self.options.last_disk_mebibytes)
+                .filter(|_| number + 1 == self.options.nodes)
+                .or(self.options.disk_mebibytes),
             shards: self.options.shards,
             environment: &self.options.environment,
             certificate: &self.certificate,

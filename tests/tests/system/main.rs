@@ -5,6 +5,7 @@ mod backup;
 mod bad_input;
 mod checker;
 mod client_reconnect;
+mod disks;
 mod extraction;
 mod failed_fsync;
 mod hung_reads;

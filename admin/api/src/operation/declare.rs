@@ -120,6 +120,7 @@ macro_rules! operations {
 
             $(
                 #[doc = concat!("Returns the typed call of [`Self::", stringify!($Variant), "`].")]
+                #[allow(clippy::too_many_arguments, reason = "one for each field of the request")]
                 pub fn $call(
                     $($($field: $Field),*)? $($body: $Body)?
                 ) -> $crate::AdminCall<$Output> {

@@ -106,6 +106,20 @@ async fn nothing_moves_during_a_failure_or_an_upgrade() {
 }
 
 #[tokio::test]
+async fn shards_are_added_before_accounts_move_and_only_if_chosen() {
+    let (admin, _) = uneven_cluster().await;
+    let mut status = healthy();
+    status.cluster.as_mut().unwrap().groups[0].bytes = Some(1_200_000_000_000);
+    for (adds_shards, expected) in [(true, "growing to 5 shards"), (false, "nothing more")] {
+        let auto = json!({"bytes_per_second": RATE, "adds_shards": adds_shards, "activity": ""});
+        status.cluster.as_mut().unwrap().auto_rebalance = serde_json::from_value(auto).unwrap();
+        let activity = AutoRebalancer::default().step(&admin, &status, RATE).await.unwrap();
+        assert!(activity.starts_with(expected), "{activity}");
+        assert_eq!(moves(&admin).await.is_empty(), adds_shards);
+    }
+}
+
+#[tokio::test]
 async fn pinned_accounts_and_cancelled_moves_are_left_alone() {
     let (admin, accounts) = uneven_cluster().await;
     let (pinned, free) = accounts.split_at(6);

@@ -1,7 +1,7 @@
 /** The cluster as one picture: a row for each node, grouped by zone, and a column for each shard. */
 import { useState } from "preact/hooks";
 import type { ClusterNodeStatus, ClusterStatus, RaftGroupStatus } from "../api-types.ts";
-import { Badge, Card, Notice, Scroller } from "../kit/index.ts";
+import { Badge, Card, formatSize, Notice, Scroller } from "../kit/index.ts";
 import {
   isDown,
   listShards,
@@ -50,12 +50,22 @@ export function ClusterMap({ cluster }: { cluster: ClusterStatus }) {
           <thead>
             <tr>
               <th scope="col">Shard</th>
-              {groups.map(({ shard }) => (
-                <th key={shard} scope="col">
+              {groups.map(({ shard, bytes }) => (
+                <th key={shard} scope="col" title={sizeOf({ bytes })}>
                   <span class={isDense && shard % 4 ? "visually-hidden" : "number"}>{shard || "meta"}</span>
                 </th>
               ))}
             </tr>
+            {!isDense && groups.some(({ bytes }) => bytes) && (
+              <tr>
+                <th scope="row">Size</th>
+                {groups.map((group) => (
+                  <td key={group.shard} class="muted">
+                    {sizeOf(group)}
+                  </td>
+                ))}
+              </tr>
+            )}
           </thead>
           {zones.map((zone) => (
             <tbody key={zone}>
@@ -112,6 +122,8 @@ export function ClusterMap({ cluster }: { cluster: ClusterStatus }) {
     </Card>
   );
 }
+
+const sizeOf = ({ bytes }: Pick<RaftGroupStatus, "bytes">) => (bytes ? formatSize(bytes) : undefined);
 
 function roleIn({ leader, voters, learners }: RaftGroupStatus, node: string): string | undefined {
   if (leader === node) return "leader";

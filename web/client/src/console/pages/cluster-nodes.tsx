@@ -41,6 +41,12 @@ const COLUMNS: Column<ClusterNodeStatus>[] = [
     numeric: true,
     value: ({ latency }) => (typeof latency?.round_trip_ms === "number" ? `${latency.round_trip_ms} ms` : null),
   },
+  { title: "Data", numeric: true, value: ({ disk }) => disk && formatSize(disk.replica_bytes) },
+  {
+    title: "Disk used",
+    numeric: true,
+    value: ({ disk }) => disk && `${Math.floor((100 * disk.used_bytes) / disk.total_bytes)} %`,
+  },
   { title: "Free disk", numeric: true, value: ({ disk_free_bytes: free }) => free && formatSize(free) },
 ];
 
