@@ -16,7 +16,7 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError, meta::meta_query,
 };
 use mailrook_types::{AccountId, Feature, Timestamp};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::sleep;
 
 use crate::{
@@ -36,7 +36,7 @@ const SCRAM_OFFERED: Setting<'static, bool> = Setting::new("scram-offered", Code
 #[derive(Default)]
 pub struct ForeignPasswords {
     pub(crate) backends: Option<BackendPasswords>,
-    pub(crate) ldap: Option<Arc<LdapLogins>>,
+    ldap: RwLock<Option<Arc<LdapLogins>>>,
     pub(crate) conversions: PendingConversions,
     /// Narrower pool for imported hashes that need more memory than a native one.
     pub(crate) memory_hard_hashing: Option<BlockingPool>,
@@ -64,24 +64,34 @@ impl ForeignPasswords {
     /// Adds the service that checks the passwords of synced accounts.
     #[must_use]
     pub fn with_ldap(self, ldap: LdapLogins) -> ForeignPasswords {
-        ForeignPasswords { ldap: Some(Arc::new(ldap)), ..self }
+        self.set_ldap(Some(ldap));
+        self
+    }
+
+    /// Replaces or removes that service, with its cache.
+    pub fn set_ldap(&self, ldap: Option<LdapLogins>) {
+        *self.ldap.write() = ldap.map(Arc::new);
+    }
+
+    pub(crate) fn ldap(&self) -> Option<Arc<LdapLogins>> {
+        self.ldap.read().clone()
     }
 
     /// Counters of LDAP logins; `None` without LDAP.
     pub fn ldap_stats(&self) -> Option<LdapLoginStats> {
-        self.ldap.as_ref().map(|ldap| ldap.stats())
+        self.ldap().map(|ldap| ldap.stats())
     }
 
     /// Returns the number of users whose last good password LDAP has refused, if it has recently
     /// refused many on this node and accepted nobody since.
     pub fn users_refused_by_ldap(&self) -> Option<u32> {
-        self.ldap.as_ref()?.refused_users()
+        self.ldap()?.refused_users()
     }
 
     /// Returns the number of users whose LDAP entries recent logins on this node did not find, if
     /// there are several.
     pub fn users_missing_in_ldap(&self) -> Option<usize> {
-        self.ldap.as_ref()?.unlisted_users()
+        self.ldap()?.unlisted_users()
     }
 
     /// False if this node has too often renewed a password that was changed at a back end.
@@ -105,7 +115,7 @@ impl ForeignPasswords {
 
     /// True with LDAP or proxied logins, and while passwords from before the offer of SCRAM remain.
     pub fn needs_plaintext(&self) -> bool {
-        self.ldap.is_some() || self.needs_plaintext.load(Ordering::Relaxed)
+        self.ldap.read().is_some() || self.needs_plaintext.load(Ordering::Relaxed)
     }
 
     /// Keeps [`ForeignPasswords::needs_plaintext`] up to date, so that connections need not query

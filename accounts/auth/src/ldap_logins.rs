@@ -88,6 +88,8 @@ pub struct LdapLoginSettings {
     pub failed_binds_max: u64,
     /// Time without a failed bind after which the LDAP server resets its failure count.
     pub failed_binds_window: Duration,
+    /// Time at which `[ldap]` changed. Users whom LDAP accepted or excluded before are checked again.
+    pub changed_at: Timestamp,
 }
 
 /// Per-node password checker for accounts that are synced from LDAP.
@@ -174,6 +176,7 @@ impl Default for LdapLoginSettings {
             outage_lifetime: Duration::from_secs(7 * 24 * 3600),
             failed_binds_max: 4,
             failed_binds_window: Duration::from_secs(30 * 60),
+            changed_at: Timestamp::default(),
         }
     }
 }

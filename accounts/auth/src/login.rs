@@ -650,7 +650,7 @@ impl LoginDriver {
             false => self.check_verifiers(check, logins, directory).await,
         };
         let is_accepted = verdict.is_ok_and(|verdict| verdict.credential().is_some());
-        if !is_accepted && logins.foreign_passwords.ldap.is_some() {
+        if !is_accepted && logins.foreign_passwords.ldap().is_some() {
             // Count the failure now: the client may disconnect without waiting for it.
             if verdict.is_ok() {
                 self.record_failure(SaslFailure::Credentials, logins);

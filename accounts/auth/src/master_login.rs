@@ -95,7 +95,7 @@ async fn is_master(
             return Ok(true);
         }
     }
-    let Some(ldap) = &logins.foreign_passwords.ldap else {
+    let Some(ldap) = logins.foreign_passwords.ldap() else {
         return Ok(false);
     };
     let (domain, tables) = (logins.config.default_domain.as_ref(), &*ldap.names.tables);

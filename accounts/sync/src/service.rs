@@ -19,7 +19,7 @@ use mailrook_admin_types::{AccountSyncOptions, AccountSyncReply, AccountSyncRun}
 use mailrook_auth::LoginServices;
 use mailrook_ldap::{SourceError, UserSource};
 use mailrook_net::ShutdownSignal;
-use mailrook_store_api::{AccountDirectory, SharedTables};
+use mailrook_store_api::{AccountDirectory, SharedTables, StoreFuture};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::{
@@ -34,7 +34,7 @@ use tokio::{
 use self::runner::Runner;
 pub use self::{
     health::add_status_metrics,
-    schedule::SyncSettings,
+    schedule::{SettingsOrigin, SyncSettings},
     state::{fetch_last_result, fetch_status, has_synced_accounts},
 };
 use crate::{Progress, RenameServices, Selection, SyncOptions};
@@ -58,6 +58,7 @@ pub struct SyncService {
     renames: RenameServices,
     /// Services with which an explanation tries a login.
     logins: Option<LoginServices>,
+    origin: Box<dyn Fn() -> StoreFuture<'static, SettingsOrigin> + Send + Sync>,
     clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     jobs: mpsc::Sender<Job>,
     /// Receiving end of `jobs`, which outlives a panic of [`SyncService::run`].
@@ -75,8 +76,10 @@ pub enum SyncServiceError {
     /// The queue of requested syncs is full.
     #[error("several syncs are already waiting on this node: see `mailrook account sync --status`")]
     Busy,
-    /// The server is stopping, or has been restarted.
-    #[error("the server stopped before the sync ended: see `mailrook account sync --status`")]
+    /// The server is stopping or has been restarted, or `[ldap]` has changed.
+    #[error(
+        "the server stopped or [ldap] changed during the sync: see `mailrook account sync --status`"
+    )]
     Interrupted,
 }
 
@@ -115,6 +118,7 @@ impl SyncService {
             tables,
             renames,
             logins: None,
+            origin: Box::new(|| Box::pin(async { Ok(SettingsOrigin::Node) })),
             clock: Box::new(Timestamp::now),
             jobs,
             receiver: tokio::sync::Mutex::new(receiver),
@@ -128,6 +132,15 @@ impl SyncService {
     #[must_use]
     pub fn with_logins(self, logins: LoginServices) -> SyncService {
         SyncService { logins: Some(logins), ..self }
+    }
+
+    /// Adds the check against the cluster's site settings, which is made before and during a sync.
+    #[must_use]
+    pub fn with_origin(
+        self,
+        origin: impl Fn() -> StoreFuture<'static, SettingsOrigin> + Send + Sync + 'static,
+    ) -> SyncService {
+        SyncService { origin: Box::new(origin), ..self }
     }
 
     /// Runs scheduled and requested syncs until the server stops. A sync in progress is then

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, env, fs, path::Path};
 
-use crate::{AgreementScope, Setting, SettingTable, TableKind, TakesEffect};
+use crate::{AgreementScope, Setting, SettingTable, SiteSettings, TableKind, TakesEffect};
 
 const UPDATE_VARIABLE: &str = "MAILROOK_UPDATE_SETTINGS";
 
@@ -52,18 +52,21 @@ fn example() -> String {
     for table in SettingTable::all() {
         let is_top = table.name.is_empty();
         let table_restarts = !is_top && table.settings.iter().all(needs_restart);
+        let is_site = |setting| SiteSettings::knows(&table.name_of(setting));
+        let is_site_table = table.settings.iter().all(is_site);
         if is_top {
             for paragraph in table.help.split("\n\n") {
-                text += &comment(paragraph, false);
+                text += &comment(paragraph, false, false);
                 text += "\n";
             }
         } else {
             let hash = if table.kind == TableKind::Plain { "" } else { "#" };
-            let help = comment(table.help, table_restarts);
+            let help = comment(table.help, is_site_table, table_restarts);
             text += &format!("\n{help}{hash}{}\n", table.header());
         }
         for setting in &table.settings {
-            text += &example_entry(setting, needs_restart(setting) && !table_restarts);
+            let mark_site = is_site(setting) && !is_site_table;
+            text += &example_entry(setting, mark_site, needs_restart(setting) && !table_restarts);
         }
     }
     text
@@ -73,7 +76,7 @@ fn needs_restart(setting: &Setting) -> bool {
     setting.takes_effect != TakesEffect::OnReload
 }
 
-fn example_entry(setting: &Setting, mark_restart: bool) -> String {
+fn example_entry(setting: &Setting, mark_site: bool, mark_restart: bool) -> String {
     let mut help = setting.help.to_owned();
     if let Some(values) = &setting.values {
         help += &format!(" Values: {values}.");
@@ -87,15 +90,17 @@ fn example_entry(setting: &Setting, mark_restart: bool) -> String {
         panic!("{} needs a default or an example", setting.key);
     };
     let hash = if setting.inactive { "# #" } else { "#" };
-    let help = comment(&help, mark_restart);
+    let help = comment(&help, mark_site, mark_restart);
     format!("{help}{hash}{} = {value}\n", setting.key)
 }
 
 /// Wraps Markdown into comment lines.
-fn comment(markdown: &str, mark_restart: bool) -> String {
+fn comment(markdown: &str, mark_site: bool, mark_restart: bool) -> String {
     let text = plain_text(markdown);
     let mut lines = vec!["#".to_owned()];
-    for word in (text.split_whitespace()).chain(mark_restart.then_some("(restart)")) {
+    let marks =
+        mark_site.then_some("(site)").into_iter().chain(mark_restart.then_some("(restart)"));
+    for word in text.split_whitespace().chain(marks) {
         match lines.last_mut() {
             Some(line) if line.len() + word.len() < LINE_LEN_MAX => *line += &format!(" {word}"),
             _ => lines.push(format!("# {word}")),
@@ -166,11 +171,12 @@ fn key_table(table: &SettingTable) -> String {
     let mut text = "| key | default | values | meaning | |\n|---|---|---|---|---|\n".to_owned();
     for setting in &table.settings {
         text += &format!(
-            "| `{}` | {} | {} | {} | {}|\n",
+            "| `{}` | {} | {} | {} | {}{}|\n",
             setting.key,
             default_text(setting),
             setting.values.as_deref().unwrap_or_default(),
             setting.help.trim(),
+            if SiteSettings::knows(&table.name_of(setting)) { "S " } else { "" },
             if needs_restart(setting) { "" } else { "R " },
         );
     }

@@ -26,51 +26,53 @@ settings! {
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct SpamFilterConfig for Plain("filter") {
         /// Enables the built-in filter. If `false`, only the `[[hook]]` filters run.
-        enabled: bool = true, boolean, agree(Front);
+        enabled: bool = true, boolean, agree(Front), reloadable;
         /// Networks whose mail bypasses the filter, such as your own servers or a gateway MTA.
-        trusted: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Front);
+        trusted: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Front),
+            reloadable;
         // SpamAssassin's default. No single rule reaches it, except a trained classifier.
         /// Score at which a message is filed into Junk.
-        spam_threshold: SpamScoreConfig = 5.0, parse_score(1), agree(Front);
+        spam_threshold: SpamScoreConfig = 5.0, parse_score(1), agree(Front), reloadable;
         /// Score at which a message is rejected; at least `spam_threshold`. Without it, no message
         /// is rejected for its score.
         #[serde(skip_serializing_if = "Option::is_none")]
-        reject_threshold: Option<SpamScoreConfig>, parse_score(1), agree(Front), example(15.0);
+        reject_threshold: Option<SpamScoreConfig>, parse_score(1), agree(Front), example(15.0),
+            reloadable;
         /// Forwards spam, marked as such, to the remote targets of aliases. If `false`, their copies
         /// are held, and spam without other recipients is rejected. Forwarding spam damages this
         /// server's reputation.
-        forward_spam: bool = false, boolean, agree(Front);
+        forward_spam: bool = false, boolean, agree(Front), reloadable;
         /// Handling of mail that fails DMARC: `"honour"` files it into Junk under `p=reject` or
         /// `p=quarantine`; `"refuse"` rejects it under `p=reject`, which also affects most mailing
         /// list traffic; `"score"` only adds to its score.
-        dmarc: DmarcEnforcementConfig = "honour", choice(DISOWNED), agree(Front);
+        dmarc: DmarcEnforcementConfig = "honour", choice(DISOWNED), agree(Front), reloadable;
         /// Domains of trusted forwarders, whose mail would otherwise fail DMARC: the mailing lists
         /// and forwarding services of your users.
-        forwarders: Vec<DnsName> = [], string_list(domain), agree(Front);
+        forwarders: Vec<DnsName> = [], string_list(domain), agree(Front), reloadable;
         /// Mail to greylist. `"suspicious"` means a score of at least 2, unless the domain has a
         /// good reputation; `"all"` means every unknown sender.
-        greylist: GreylistScopeConfig = "suspicious", choice(GREYLISTED), agree(Front);
+        greylist: GreylistScopeConfig = "suspicious", choice(GREYLISTED), agree(Front), reloadable;
         // MTAs retry after 5 to 30 minutes, so less would not help.
         /// Minimum time for which greylisted mail is deferred.
-        greylist_delay: TimeSpan = "5m", span("1s", "1h"), agree(Front);
+        greylist_delay: TimeSpan = "5m", span("1s", "1h"), agree(Front), reloadable;
         // Covers a server that is down over a weekend.
         /// Time within which a greylisted sender must retry.
-        greylist_retry_within: TimeSpan = "2d", span("2h", "7d"), agree(Front);
+        greylist_retry_within: TimeSpan = "2d", span("2h", "7d"), agree(Front), reloadable;
         // Covers monthly mail.
         /// Time for which a sender that passed greylisting stays exempt.
-        greylist_keep: TimeSpan = "36d", span("1d", "365d"), agree(Front);
+        greylist_keep: TimeSpan = "36d", span("1d", "365d"), agree(Front), reloadable;
         // Exim refuses them by default (`smtp_enforce_sync`), so no real MTA talks early.
         /// Handling of clients that send data before the greeting, or before the reply to HELO or
         /// EHLO: `"refuse"` disconnects them, `"score"` adds to their score.
-        early_talkers: EarlyTalkerConfig = "refuse", choice(EARLY), agree(Front);
+        early_talkers: EarlyTalkerConfig = "refuse", choice(EARLY), agree(Front), reloadable;
         // The server waits 30 seconds for the filter at this step. Postscreen pauses for 6.
         /// Delay of the SMTP greeting for suspicious clients.
-        greeting_pause: TimeSpan = "5s", span("0s", "20s"), agree(Front);
+        greeting_pause: TimeSpan = "5s", span("0s", "20s"), agree(Front), reloadable;
         /// Time for which mail that a user has read, answered or filed must be kept before it is
         /// learnt as ham; may be `"0s"`. Without it the time is one day, but a site with fewer than
         /// 1,000 ham messages learns within seconds, and unlearns what is deleted within that day.
         #[serde(skip_serializing_if = "Option::is_none")]
-        ham_delay: Option<TimeSpan>, span("0s", "30d"), agree(Clients), example("1h");
+        ham_delay: Option<TimeSpan>, span("0s", "30d"), agree(Clients), example("1h"), reloadable;
     }
     tables {
         /// DNS blocklists and allowlists.
@@ -90,19 +92,20 @@ settings! {
     pub(super) struct DnsListKeys for Array("filter.list") {
         /// DNS zone of the list, such as `"zen.spamhaus.org"`.
         zone: Option<DnsName>, parsed_string(domain), required, agree(Front),
-            shown("zen.spamhaus.org");
+            shown("zen.spamhaus.org"), reloadable;
         /// Type of list: `"address"` looks up the client's IP address, `"domain"` each domain that
         /// appears in the message.
-        of: DnsListSubjectConfig = "address", choice(LISTED), agree(Front);
+        of: DnsListSubjectConfig = "address", choice(LISTED), agree(Front), reloadable;
         /// Score added if the client or domain is listed, such as `3.0`; negative for an allowlist.
         /// Required unless `codes` is set.
-        points: Option<SpamScoreConfig>, parse_score(-POINTS_MAX), agree(Front), shown(3.0);
+        points: Option<SpamScoreConfig>, parse_score(-POINTS_MAX), agree(Front), shown(3.0),
+            reloadable;
         /// Scores of individual return codes, such as `["127.0.0.10=0.5"]`. Without `points`, other
         /// codes score 0.
         codes: Option<Vec<(Ipv4Addr, SpamScoreConfig)>>, string_list(parse_return_code),
-            agree(Front), shown(["127.0.0.10=0.5", "127.0.0.11=0.5"]);
+            agree(Front), shown(["127.0.0.10=0.5", "127.0.0.11=0.5"]), reloadable;
         /// Rejects listed clients before the SMTP greeting; only for lists of IP addresses.
-        refuse: bool = false, boolean, agree(Front);
+        refuse: bool = false, boolean, agree(Front), reloadable;
     }
 }
 

@@ -22,98 +22,101 @@ settings! {
         /// Servers with the same data, in order of preference, as `ldaps://HOST[:PORT]` or
         /// `ldap://HOST[:PORT]`. The latter uses StartTLS, except on loopback without `ca_file`.
         urls: Vec<LdapUrl>, urls, required,
-            shown(["ldaps://ldap1.example.org", "ldaps://ldap2.example.org"]);
+            shown(["ldaps://ldap1.example.org", "ldaps://ldap2.example.org"]), reloadable;
         /// Kind of server, which sets the defaults of the filters and attributes. The example
         /// configuration has those of `"openldap"`; `mailrook config show` prints yours.
-        preset: LdapPreset = "openldap", choice(PRESETS), required, agree(Clients);
+        preset: LdapPreset = "openldap", choice(PRESETS), required, agree(Clients), reloadable;
         /// Service account that reads users and groups: a DN, or for Active Directory also
         /// `user@domain`.
-        bind_dn: String, single_line, required, shown("cn=mailrook,dc=example,dc=org");
+        bind_dn: String, single_line, required, shown("cn=mailrook,dc=example,dc=org"), reloadable;
         /// File that contains only the service account's password; spaces are part of it.
-        bind_password_file: PathBuf, path, required, shown("/etc/mailrook/ldap-password");
+        bind_password_file: PathBuf, path, required, shown("/etc/mailrook/ldap-password"),
+            reloadable;
         /// Subtree with the users.
-        base_dn: String, dn, required, agree(Clients), shown("dc=example,dc=org");
+        base_dn: String, dn, required, agree(Clients), shown("dc=example,dc=org"), reloadable;
         /// Subtree with the groups.
         group_base_dn: String, dn, agree(Clients), default_is("`base_dn`"),
-            shown("dc=example,dc=org") => |_| base_dn.clone();
+            shown("dc=example,dc=org"), reloadable => |_| base_dn.clone();
         /// PEM file of CA certificates for verifying the servers, replacing the system trust store.
         #[serde(skip_serializing_if = "Option::is_none")]
         ca_file: Option<PathBuf>, path, default_is("the system's CAs"),
-            example("/etc/mailrook/ldap-ca.pem");
+            example("/etc/mailrook/ldap-ca.pem"), reloadable;
         /// Time that a server has to check a password before the next server is tried. During a
         /// sync, the timeout for each page of results is 12 times as long.
-        timeout: TimeSpan = "5s", span("1s", "1m");
+        timeout: TimeSpan = "5s", span("1s", "1m"), reloadable;
         /// Interval between syncs.
-        sync_interval: TimeSpan = "10m", span("1s", "1d"), agree(Clients);
+        sync_interval: TimeSpan = "10m", span("1s", "1d"), agree(Clients), reloadable;
         /// A sync [holds back](../guides/accounts/ldap.md#protection-against-mistakes) the loss of
         /// more than this percentage of the synced accounts, groups, main addresses or aliases.
         /// Users who are disabled in LDAP do not count. `100` turns the check off.
-        disable_percent_max: u64 = 10, number(0, 100), agree(Clients);
+        disable_percent_max: u64 = 10, number(0, 100), agree(Clients), reloadable;
         /// Domain used to form an address for groups that have none in LDAP. Without it, such
         /// groups get no address.
         #[serde(skip_serializing_if = "Option::is_none")]
         group_domain: Option<Domain>, parsed_string(value::hostname), agree(Clients),
-            example("groups.example.org");
+            example("groups.example.org"), reloadable;
         /// Time for which an accepted password is trusted without asking a server.
-        password_cache_lifetime: TimeSpan = "5m", span("0s", "1d"), agree(Clients);
+        password_cache_lifetime: TimeSpan = "5m", span("0s", "1d"), agree(Clients), reloadable;
         // Covers a long weekend, plus a few days since the user's last login.
         /// Time for which the last accepted password works while no server answers. `"0s"` disables
         /// this [fallback](../guides/accounts/ldap-logins.md#outages).
-        outage_password_lifetime: TimeSpan = "7d", span("0s", "90d"), agree(Clients);
+        outage_password_lifetime: TimeSpan = "7d", span("0s", "90d"), agree(Clients), reloadable;
         /// Protection against [lockouts](../guides/accounts/ldap-logins.md): maximum number of
         /// consecutive wrong passwords that the cluster sends to LDAP for one account; `0` for no
         /// limit. Keep it at least two below the server's lockout threshold.
         failed_binds_max: u64, number(0, 1_000), agree(Clients),
-            default_is("`0` for `openldap`, otherwise `4`"), shown(0)
+            default_is("`0` for `openldap`, otherwise `4`"), shown(0), reloadable
             => |_| if preset == LdapPreset::OpenLdap { 0 } else { 4 };
         /// Time after which the LDAP server resets its count of wrong passwords.
-        failed_binds_window: TimeSpan = "30m", span("1s", "1d"), agree(Clients);
+        failed_binds_window: TimeSpan = "30m", span("1s", "1d"), agree(Clients), reloadable;
         /// Filter that selects all users, without variables such as `%u`.
         user_filter: String, parsed_string(search_filter), agree(Clients),
-            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().user_filter))
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().user_filter)),
+            reloadable
             => |_| preset.defaults().user_filter.to_owned();
         /// Filter that selects all groups, without variables. If it is empty, no groups are read.
         group_filter: String, parsed_string(optional_filter), agree(Clients),
-            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().group_filter))
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().group_filter)),
+            reloadable
             => |_| preset.defaults().group_filter.to_owned();
         /// Filter that selects disabled users, in addition to those that the server marks as
         /// disabled or expired. If the server cannot evaluate the filter, the sync reports the
         /// problem and enables no account.
-        disabled_filter: String = "", parsed_string(optional_filter), agree(Clients);
+        disabled_filter: String = "", parsed_string(optional_filter), agree(Clients), reloadable;
         /// Attribute that identifies an entry across renames. Changing it later disconnects all
         /// accounts from their entries.
         id_attribute: String, parsed_string(attribute), agree(Clients),
-            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().id))
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().id)), reloadable
             => |_| preset.defaults().id.to_owned();
         /// Attributes with names that users may log in with, in addition to their address.
         login_attributes: Vec<String>, one_or_more(attribute), agree(Clients),
-            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().logins))
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().logins)), reloadable
             => |_| strings(preset.defaults().logins);
         /// Attribute with the primary address; additional values become aliases.
-        address_attribute: String = "mail", parsed_string(attribute), agree(Clients);
+        address_attribute: String = "mail", parsed_string(attribute), agree(Clients), reloadable;
         /// Attributes with aliases.
         alias_attributes: Vec<String>, one_or_more(attribute), agree(Clients),
-            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().aliases))
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().aliases)), reloadable
             => |_| strings(preset.defaults().aliases);
         /// Attributes with the display name; the first one present is used.
         name_attributes: Vec<String> = ["displayName", "cn"], one_or_more(attribute),
-            agree(Clients);
+            agree(Clients), reloadable;
         /// Attribute with the storage quota, in bytes or with a unit, such as `5G`; a value of `0`
         /// means unlimited.
-        quota_attribute: String = "", optional_attribute, agree(Clients);
+        quota_attribute: String = "", optional_attribute, agree(Clients), reloadable;
         /// Attributes with the members of a group, as DNs or login names.
         member_attributes: Vec<String>, one_or_more(attribute), agree(Clients),
-            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().members))
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().members)), reloadable
             => |_| strings(preset.defaults().members);
         /// Filter that selects the entries below `base_dn` that get their groups' mail at a [remote
         /// address](../guides/accounts/ldap.md#external-members). If it is empty, no group has such
         /// members.
-        contact_filter: String = "", parsed_string(optional_filter), agree(Clients);
+        contact_filter: String = "", parsed_string(optional_filter), agree(Clients), reloadable;
         /// Attributes of a group that [restrict its
         /// senders](../guides/accounts/ldap.md#sender-restrictions), such as `authOrig`.
-        sender_attributes: Vec<String> = [], one_or_more(attribute), agree(Clients);
+        sender_attributes: Vec<String> = [], one_or_more(attribute), agree(Clients), reloadable;
         /// Report each group with members who get no mail as a problem of the sync.
-        report_missing_members: bool = true, boolean;
+        report_missing_members: bool = true, boolean, reloadable;
     }
 }
 

@@ -207,10 +207,10 @@ pub struct Config {
 
 settings! {
     /// Mailrook configuration. Commented-out settings show the default or an example; usually only
-    /// `hostname` and a certificate need to be set. `mailrook config check FILE` validates a file,
-    /// and `mailrook config show` prints the effective settings. Apply changes with `mailrook
-    /// reload` (or SIGHUP). Settings marked "restart" require `mailrook config check && systemctl
-    /// restart mailrook` instead. Check first: the server does not start with an invalid file.
+    /// `hostname` and a certificate need to be set. Change settings marked "site" with `mailrook
+    /// config set`, for all nodes at once: a value in this file overrides the cluster's. After
+    /// editing this file, run `mailrook config check && mailrook reload`, or restart the server for
+    /// settings marked "restart". It does not start with an invalid file.
     ///
     /// Sizes: `"64KB"` is 64,000 bytes, `"64KiB"` is 65,536. Durations: `"30s"`, `"5m"`, `"1h30m"`,
     /// `"7d"`. Relative paths are resolved against this file's directory. Listen addresses:
@@ -290,19 +290,18 @@ impl Config {
     }
 
     /// Copies the reloadable settings from `new`, except the certificates, which apply only if the
-    /// listeners use TLS before and after. The keys of `[oauth]`, `[[hook]]`, `[[filter.list]]` and
+    /// listeners use TLS before and after. The keys of `[oauth]`, `[[hook]]` and
     /// `[[outgoing.route]]` cannot be declared reloadable.
     pub fn reload(&mut self, new: &Config) {
         if let (Some(acme), Some(new)) = (&mut self.acme, &new.acme) {
             acme.reload(new);
         }
-        if let (Some(ldap), Some(new)) = (&mut self.ldap, &new.ldap) {
-            ldap.reload(new);
-        }
+        self.ldap.clone_from(&new.ldap);
         self.listen.reload(&new.listen);
         self.smtp.reload(&new.smtp);
         self.submission.reload(&new.submission);
         self.filter.reload(&new.filter);
+        self.filter.list.clone_from(&new.filter.list);
         self.sieve.reload(&new.sieve);
         self.outgoing.reload(&new.outgoing);
         self.dns.reload(&new.dns);

@@ -6,10 +6,14 @@ use std::{collections::BTreeSet, path::Path};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::{Config, ListenAddress, SettingTable, TableKind, site::has_url_secret};
+use crate::{
+    Config, ListenAddress, SettingTable, SiteSettings, TableKind, reader::join_key,
+    site::has_url_secret,
+};
 
 /// Smallest valid configuration, which supplies the defaults.
-const MINIMAL: &str = "hostname = 'mail.invalid'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n";
+pub(crate) const MINIMAL: &str =
+    "hostname = 'mail.invalid'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n";
 
 /// Settings in shared tables that name one machine, or that can embed a secret, as the zone of a
 /// commercial DNS list and the arguments of a command do.
@@ -30,6 +34,8 @@ const PUBLIC_ZONES: [&str; 3] = ["bl.spamcop.net", "dbl.spamhaus.org", "zen.spam
 pub struct SharedSettings {
     /// Names of the settings that the administrator must set by hand.
     pub withheld: BTreeSet<String>,
+    /// Files that the cluster's stored settings name, each after its key.
+    pub files: Vec<(String, String)>,
     /// Values that differ from the defaults, in the layout of the configuration file.
     pub tables: Table,
 }
@@ -43,6 +49,16 @@ impl SharedSettings {
         let mut tables = to_table(config);
         shared.select(&mut tables, "", defaults.as_ref(), config);
         SharedSettings { tables, ..shared }
+    }
+
+    /// Leaves only the site settings that the member sets itself and the cluster does not store,
+    /// because a copy would override later changes.
+    pub fn beside(mut self, site: &SiteSettings, is_local: impl Fn(&str) -> bool) -> Self {
+        let is_copied =
+            |name: &str| !SiteSettings::knows(name) || (is_local(name) && site.get(name).is_none());
+        self.withheld.retain(|name| is_copied(name));
+        retain(&mut self.tables, "", &is_copied);
+        SharedSettings { files: site.files(), ..self }
     }
 
     /// Writes the settings in the form in which they are sent.
@@ -82,6 +98,16 @@ impl SharedSettings {
             }
         }
     }
+}
+
+fn retain(table: &mut Table, path: &str, keep: &impl Fn(&str) -> bool) {
+    table.retain(|key, value| match value {
+        Value::Table(nested) => {
+            retain(nested, &join_key(path, key), keep);
+            !nested.is_empty()
+        }
+        _ => keep(&join_key(path, key)),
+    });
 }
 
 /// Tables are left to their keys.
@@ -136,6 +162,21 @@ mod tests {
         let shared = SharedSettings::of(&member);
         assert!(shared.withheld.is_empty(), "{shared:?}");
         assert_eq!(parse(&shared.tables.to_string()), member);
+    }
+
+    #[test]
+    fn stored_settings_are_not_copied() {
+        let stored = "[smtp]\nrecipients_max = 500\n[[filter.list]]\nzone = 'key.a.test'\npoints = 3.0\n\
+                      [ldap]\nurls = ['ldaps://a.test']\npreset = 'openldap'\nbase_dn = 'dc=a'\n\
+                      bind_dn = 'cn=a'\nbind_password_file = '/p'\n";
+        let own = "[acme]\naccept_terms = true\n[sieve]\nscripts_max = 7\n";
+        let is_local = |name: &str| ["sieve.scripts_max", "smtp.recipients_max"].contains(&name);
+        let site = SiteSettings::parse_toml(stored).unwrap();
+        let shared = SharedSettings::of(&parse(&format!("{stored}{own}"))).beside(&site, is_local);
+        let shared: SharedSettings = toml::from_str(&shared.to_toml().unwrap()).unwrap();
+        assert_eq!(parse(&shared.tables.to_string()), parse(own));
+        assert!(shared.withheld.is_empty(), "{shared:?}");
+        assert_eq!(shared.files, [("ldap.bind_password_file".to_owned(), "/p".to_owned())]);
     }
 
     #[test]

@@ -15,23 +15,23 @@ settings! {
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct SieveConfig for Plain("sieve") {
         /// Maximum size of a user's script.
-        script_size_max: ByteSize = "1MiB", size("1KiB", "1MiB"), agree(Front);
+        script_size_max: ByteSize = "1MiB", size("1KiB", "1MiB"), agree(Front), reloadable;
         /// Maximum number of scripts per account.
-        scripts_max: u64 = 100, number(1, 500), agree(Front);
+        scripts_max: u64 = 100, number(1, 500), agree(Front), reloadable;
         /// Maximum number of actions that a script takes for one message.
-        actions_max: u64 = 32, number(1, 256), agree(Front);
+        actions_max: u64 = 32, number(1, 256), agree(Front), reloadable;
         /// Maximum number of an account's forwarding targets, and of redirects for one message by
         /// its forwarding and script together. 0 forbids both. Each site or domain script is
         /// counted separately against the same limit.
-        redirects_max: u64 = 4, number(0, 100), agree(Front);
+        redirects_max: u64 = 4, number(0, 100), agree(Front), reloadable;
         /// Maximum remote recipients per hour for an account's redirects, replies and
         /// notifications, cluster-wide; 0 means no limit.
-        recipients_per_hour: u64 = 2000, number(0, 1_000_000_000), agree(Front);
+        recipients_per_hour: u64 = 2000, number(0, 1_000_000_000), agree(Front), reloadable;
         /// Allows forwarding and redirects to addresses outside the cluster's domains.
-        remote_forwarding: bool = true, boolean, agree(Front);
+        remote_forwarding: bool = true, boolean, agree(Front), reloadable;
         /// Time zone of `date` and `currentdate` tests that have no `:zone`: an IANA name such as
         /// `"Europe/Berlin"`. Daylight saving time applies.
-        time_zone: Tz = "UTC", parsed_string(parse_time_zone), agree(Front);
+        time_zone: Tz = "UTC", parsed_string(parse_time_zone), agree(Front), reloadable;
     }
 }
 

@@ -179,6 +179,41 @@ impl SiteSettings {
         self.iter().map(|(name, value)| (name.to_owned(), masked(name, value))).collect()
     }
 
+    /// Masks the zones of these settings in a text, such as an error.
+    pub fn mask_text(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for (zone, masked) in self.zones().iter().filter(|(zone, _)| zone.contains('.')) {
+            text = text.replace(zone, masked).replace(&zone.to_lowercase(), masked);
+        }
+        text
+    }
+
+    /// Puts the keys of `stored` back into zones that were copied in their masked form.
+    ///
+    /// # Errors
+    /// Fails unless exactly one stored zone has that form.
+    pub fn unmask(&mut self, stored: &SiteSettings) -> Result<(), String> {
+        let Some(text) = self.0.get_mut("filter.list") else { return Ok(()) };
+        let Ok(mut lists) = text.parse::<Value>() else { return Ok(()) };
+        for zone in zones_in(&mut lists) {
+            let Some(given) = zone.as_str().filter(|zone| zone.contains("***")) else { continue };
+            let mut known = stored.zones().into_iter().filter(|(_, masked)| masked == given);
+            *zone = match known.next() {
+                Some((first, _)) if known.all(|(other, _)| other == first) => first.into(),
+                _ => return Err(format!("the zone {given} is masked: give it with its key")),
+            };
+        }
+        *text = lists.to_string();
+        Ok(())
+    }
+
+    /// Returns each list's zone, with its masked form.
+    fn zones(&self) -> Vec<(String, String)> {
+        let lists = self.get("filter.list").and_then(|text| text.parse::<Value>().ok());
+        let pair = |zone: &mut Value| Some((zone.as_str()?.to_owned(), masked_value(zone)));
+        lists.map(|mut lists| zones_in(&mut lists).filter_map(pair).collect()).unwrap_or_default()
+    }
+
     /// Lists what differs in `new`.
     pub fn changes(&self, new: &SiteSettings) -> Vec<SiteSettingChange> {
         let added = new.0.keys().filter(|name| !self.0.contains_key(*name));
@@ -283,11 +318,19 @@ fn masked(name: &str, text: &str) -> String {
         return text.to_owned();
     }
     let Ok(mut lists) = text.parse::<Value>() else { return "***".to_owned() };
-    for zone in lists.as_array_mut().into_iter().flatten().filter_map(|row| row.get_mut("zone")) {
-        let parsed = zone.as_str().and_then(|zone| DnsName::parse(zone).ok());
-        *zone = parsed.map_or("***".to_owned(), |zone| masked_zone(&zone).to_string()).into();
+    for zone in zones_in(&mut lists) {
+        *zone = masked_value(zone).into();
     }
     lists.to_string()
+}
+
+fn zones_in(lists: &mut Value) -> impl Iterator<Item = &mut Value> {
+    lists.as_array_mut().into_iter().flatten().filter_map(|row| row.get_mut("zone"))
+}
+
+fn masked_value(zone: &Value) -> String {
+    let parsed = zone.as_str().and_then(|zone| DnsName::parse(zone).ok());
+    parsed.map_or("***".to_owned(), |zone| masked_zone(&zone).to_string())
 }
 
 #[cfg(test)]

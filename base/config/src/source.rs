@@ -12,6 +12,7 @@ use toml::{Table, Value};
 use crate::{
     Config, ConfigError, ConfigProblems, Environment, SiteSettings, TableKind,
     reader::{ConfigProblem, ConfigReader},
+    shared_settings::MINIMAL,
     site::{current_name, flatten, table_kind},
 };
 
@@ -44,6 +45,19 @@ impl fmt::Display for LocalOrigin {
     }
 }
 
+impl SiteSettings {
+    /// Checks each value by itself, without a node's settings.
+    ///
+    /// # Errors
+    /// Returns the problems that no other setting can resolve.
+    pub fn check(&self) -> Result<(), String> {
+        let source = ConfigSource::new(MINIMAL, Path::new("/"), &Environment::default());
+        let problems = source.read(&source.used(self)).1.into_iter();
+        let problems = Vec::from_iter(problems.filter(|it| !it.is_conflict).map(|it| it.message));
+        if problems.is_empty() { Ok(()) } else { Err(problems.join("\n")) }
+    }
+}
+
 impl ConfigSource {
     /// Reads a file, and the environment of this process.
     ///
@@ -53,7 +67,11 @@ impl ConfigSource {
         ConfigSource::load_with(path, Environment::of_process())
     }
 
-    pub(crate) fn load_with(path: &Path, environment: Environment) -> Result<Self, ConfigError> {
+    /// Like [`ConfigSource::load`], with other variables.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read as text.
+    pub fn load_with(path: &Path, environment: Environment) -> Result<Self, ConfigError> {
         let at_fault = |error| ConfigError::Read { path: path.to_owned(), error };
         let path = std::path::absolute(path).map_err(at_fault)?;
         let mut bytes = Vec::new();
@@ -81,6 +99,11 @@ impl ConfigSource {
     pub fn new(text: &str, path: &Path, environment: &Environment) -> ConfigSource {
         let environment = environment.clone();
         ConfigSource { path: path.to_owned(), text: text.to_owned(), environment }
+    }
+
+    /// Path of the file.
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Returns the effective configuration: the environment over the file over `site`.

@@ -15,7 +15,7 @@ use std::{
     fmt,
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -103,7 +103,8 @@ pub struct ConnectionTotals {
 /// Counts connections and enforces limits. Listeners that share a limiter share its limits.
 #[derive(Debug)]
 pub struct ConnectionLimiter {
-    limits: ConnectionLimits,
+    initial: ConnectionLimits,
+    settled: OnceLock<ConnectionLimits>,
     counted: Mutex<LimiterState>,
 }
 
@@ -142,19 +143,28 @@ impl LoginSignal {
 impl ConnectionLimiter {
     /// Creates a limiter with these limits.
     pub fn new(limits: ConnectionLimits) -> Arc<ConnectionLimiter> {
-        Arc::new(ConnectionLimiter { limits, counted: Mutex::default() })
+        Arc::new(ConnectionLimiter {
+            initial: limits,
+            settled: OnceLock::new(),
+            counted: Mutex::default(),
+        })
+    }
+
+    /// Replaces the limits once, for a port that opened before all its settings were known.
+    pub fn settle_limits(&self, limits: ConnectionLimits) {
+        self.settled.get_or_init(|| limits);
     }
 
     /// Returns the configured limits.
     pub fn limits(&self) -> &ConnectionLimits {
-        &self.limits
+        self.settled.get().unwrap_or(&self.initial)
     }
 
     /// Returns the prefix that identifies a client, for use by other per-client limits. `None` if
     /// the client is exempt or on a Unix socket.
     pub fn client_prefix(&self, address: Option<IpAddr>) -> Option<IpAddr> {
         let exempt = |address: &IpAddr| {
-            let exempt = &self.limits.exempt;
+            let exempt = &self.limits().exempt;
             exempt.iter().any(|network| network.contains(*address))
         };
         address.filter(|address| !exempt(address)).map(client_prefix_of)
@@ -224,8 +234,8 @@ impl ConnectionLimiter {
         counted: &mut LimiterState,
         address: Option<IpAddr>,
     ) -> Result<Option<IpAddr>, ConnectionRefusal> {
-        if counted.all.total >= self.limits.connections_max
-            || counted.all.pending >= self.limits.pending_max
+        if counted.all.total >= self.limits().connections_max
+            || counted.all.pending >= self.limits().pending_max
         {
             return Err(ConnectionRefusal::TooManyConnections);
         }
@@ -241,7 +251,7 @@ impl ConnectionLimiter {
         counted: &mut LimiterState,
         address: Option<IpAddr>,
     ) -> Result<Option<IpAddr>, ConnectionRefusal> {
-        let limits = &self.limits;
+        let limits = self.limits();
         let address = address.filter(|ip| !counted.uncounted.iter().any(|one| one.contains(*ip)));
         let Some(address) = self.client_prefix(address) else {
             return Ok(None);

@@ -18,6 +18,7 @@ use mailrook_shared_state::{Change, Codec, Table, table_ids};
 use mailrook_store_api::{Mailstore, SharedTables, StoreError};
 use mailrook_supervisor::record_result;
 use mailrook_types::{AccountId, BlobHash, FlagUpdate, SystemFlags, Timestamp, TrainingLabel};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Notify,
@@ -112,7 +113,7 @@ pub(crate) struct KeptMail {
     pub(crate) model: Arc<JunkClassifier>,
     pub(crate) store: Arc<dyn Mailstore>,
     /// Configured waiting period, which turns early learning off.
-    pub(crate) delay: Option<Duration>,
+    pub(crate) delay: Mutex<Option<Duration>>,
     /// Signals a new check that is due before the next idle poll.
     pub(crate) scheduled: Notify,
 }
@@ -148,7 +149,7 @@ impl KeptMail {
                     let new = Candidate {
                         location,
                         since: now,
-                        until: now.saturating_add(self.delay.unwrap_or(DAY)),
+                        until: now.saturating_add(self.delay().unwrap_or(DAY)),
                         learnt: None,
                     };
                     changes.push(new.put(account, message));
@@ -316,9 +317,13 @@ impl KeptMail {
         self.write(changes).await
     }
 
+    fn delay(&self) -> Option<Duration> {
+        *self.delay.lock()
+    }
+
     /// Time from an action to the first check.
     async fn first_wait(&self) -> Result<Duration, StoreError> {
-        if let Some(delay) = self.delay {
+        if let Some(delay) = self.delay() {
             return Ok(delay);
         }
         let lacks_ham = self.model.stats(None).await?.good < EARLY_HAM_MAX;

@@ -109,7 +109,7 @@ impl JunkTrainer {
             kept_mail: KeptMail {
                 model: Arc::clone(&model),
                 store: Arc::clone(&store),
-                delay,
+                delay: Mutex::new(delay),
                 scheduled: Notify::new(),
             },
             model,
@@ -136,6 +136,11 @@ impl JunkTrainer {
         }));
         let tasks = Arc::new(Mutex::new(tasks));
         JunkTrainer { state, tasks }
+    }
+
+    /// Changes the time for which mail must be kept. Mail that is already waiting keeps its time.
+    pub fn set_ham_delay(&self, delay: Option<Duration>) {
+        *self.state.kept_mail.delay.lock() = delay;
     }
 
     /// Queues a user's action on the messages `uids`, which are in `mailbox` now. Does not block.

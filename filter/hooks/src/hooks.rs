@@ -1,6 +1,12 @@
 //! The ordered list of hooks, and the SMTP sessions that pass through them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use mailrook_config::{HookConfig, HookMailSource, HookProtocolConfig};
@@ -30,7 +36,7 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(90);
 #[derive(Clone, Debug)]
 pub struct Hooks {
     pub(crate) hooks: Arc<[Hook]>,
-    size_max: usize,
+    size_max: Arc<AtomicUsize>,
 }
 
 /// One hook (external filter) with its runtime state.
@@ -82,7 +88,12 @@ impl Hooks {
             Ok(Hook { settings, rspamd, circuit_breaker: breaker })
         };
         let hooks: Result<Vec<Hook>, HookSetupError> = settings.into_iter().map(hook).collect();
-        Ok(Hooks { hooks: hooks?.into(), size_max })
+        Ok(Hooks { hooks: hooks?.into(), size_max: Arc::new(size_max.into()) })
+    }
+
+    /// Changes the size limit for new sessions.
+    pub fn set_size_max(&self, size_max: usize) {
+        self.size_max.store(size_max, Ordering::Relaxed);
     }
 
     /// Starts a session for inbound mail. `None` if no hook applies.
@@ -117,7 +128,7 @@ impl Hooks {
             concerned.map(|(hook, _)| HookParticipant::new(hook)).collect();
         (!seats.is_empty()).then(|| HookSession {
             hooks: Arc::clone(&self.hooks),
-            size_max: self.size_max,
+            size_max: self.size_max.load(Ordering::Relaxed),
             participants: seats,
             client: None,
             sender: None,

@@ -8,7 +8,7 @@ use mailrook_dns::{
     DnsName, Resolve,
     dns_list::{
         DnsList, DnsListError, DnsListStatus, ReverseDnsStatus, check_address, check_domain,
-        check_reverse_dns,
+        check_reverse_dns, masked_zone,
     },
     resolve::LookupError,
 };
@@ -33,7 +33,7 @@ pub(crate) struct ClientLookup {
 /// Result of one DNS list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DnsListResult {
-    /// Zone of the list.
+    /// Zone of the list, with its key masked.
     pub(crate) zone: DnsName,
     /// True if listed clients are rejected.
     pub(crate) refuses: bool,
@@ -129,7 +129,7 @@ pub(crate) async fn query_dns_lists(
     let lists = settings.list.iter();
     let concerned = lists.filter(|list| list.of == of && is_known_outside);
     let asked = concerned.map(async |list| {
-        let (zone, dns_list) = (&list.zone, &to_dns_list(list));
+        let (zone, dns_list) = (&masked_zone(&list.zone), &to_dns_list(list));
         let read = |answer: Result<_, _>| {
             to_score(zone, answer.unwrap_or(Err(DnsListError::LookupFailed(LookupError::Timeout))))
         };
@@ -238,6 +238,17 @@ mod tests {
         assert!(found.is_suspicious());
         dns.add("7.2.0.192.ok.test", listed());
         assert!(look(&dns).await.refusing_list().is_none());
+    }
+
+    #[tokio::test]
+    async fn key_of_a_list_is_queried_but_not_shown() {
+        let dns = FakeResolver::new();
+        dns.add("7.2.0.192.k3y.bl.test", RecordData::A([127, 0, 0, 2].into()));
+        let settings =
+            SpamFilterConfig { list: vec![list("k3y.bl.test", 30)], ..SpamFilterConfig::default() };
+        let subject = DnsListQuery::Address([192, 0, 2, 7].into());
+        let found = query_dns_lists(&settings, &dns, LOOKUP_TIMEOUT, subject).await;
+        assert_eq!((found[0].zone.as_str(), found[0].points()), ("***.bl.test", SpamScore(30)));
     }
 
     #[tokio::test]

@@ -13,6 +13,7 @@ use mailrook_reports::DmarcResultCollector;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 use mailrook_types::{AccountId, Address, Domain};
+use parking_lot::RwLock;
 
 use crate::{
     Greylist, ReputationStore, SpamFilterMetrics, SpamScore,
@@ -43,21 +44,27 @@ pub struct SpamFilterDependencies {
 }
 
 /// Spam filter for inbound mail.
-pub struct SpamFilter(Arc<FilterState>);
+pub struct SpamFilter {
+    /// State at startup. Later ones differ only in their settings.
+    first: FilterState,
+    /// State for new sessions.
+    current: RwLock<Arc<FilterState>>,
+}
 
-/// State that all sessions share.
+/// Settings of a session, and the services that all sessions share.
+#[derive(Clone)]
 pub(crate) struct FilterState {
     pub(crate) settings: SpamFilterConfig,
     pub(crate) dns: Arc<MonitoredResolver>,
-    pub(crate) authenticator: MessageAuthenticator,
+    pub(crate) authenticator: Arc<MessageAuthenticator>,
     pub(crate) greylist: Greylist,
     pub(crate) colleagues: Arc<Colleagues>,
     pub(crate) reputation: Arc<ReputationStore>,
     pub(crate) histories: Arc<HistoryCache>,
-    pub(crate) contacts: ContactIndex,
+    pub(crate) contacts: Arc<ContactIndex>,
     correspondents: Arc<CorrespondentRecorder>,
     pub(crate) classifier: Arc<JunkClassifier>,
-    pub(crate) hooks: Hooks,
+    pub(crate) hooks: Arc<Hooks>,
     pub(crate) reports: Option<DmarcResultCollector>,
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) metrics: Arc<SpamFilterMetrics>,
@@ -93,37 +100,44 @@ impl SpamFilter {
         let host = DnsName::parse(hostname.as_str())?;
         let dns = Arc::new(MonitoredResolver::new(dns));
         let histories = Arc::new(HistoryCache::new(Arc::clone(&shared)));
-        Ok(SpamFilter(Arc::new(FilterState {
-            authenticator: MessageAuthenticator::new(Arc::clone(&dns) as _, host),
+        let first = FilterState {
+            authenticator: Arc::new(MessageAuthenticator::new(Arc::clone(&dns) as _, host)),
             greylist: Greylist::new(Arc::clone(&shared), settings.clone()),
             histories: Arc::clone(&histories),
-            contacts: ContactIndex::new(mailstore),
+            contacts: Arc::new(ContactIndex::new(mailstore)),
             correspondents: CorrespondentRecorder::new(Arc::clone(&shared), histories),
             colleagues: Colleagues::new(directory),
             reputation: ReputationStore::new(shared),
             dns,
             classifier: words,
-            hooks,
+            hooks: Arc::new(hooks),
             reports,
             blocking_pool: reading,
             metrics: Arc::default(),
             settings,
-        })))
+        };
+        Ok(SpamFilter { current: RwLock::new(Arc::new(first.clone())), first })
+    }
+
+    /// Changes the settings of new sessions.
+    pub fn set_config(&self, settings: SpamFilterConfig) {
+        let greylist = self.first.greylist.with_settings(settings.clone());
+        *self.current.write() = Arc::new(FilterState { settings, greylist, ..self.first.clone() });
     }
 
     /// Counters since the start of the process.
     pub fn metrics(&self) -> &Arc<SpamFilterMetrics> {
-        &self.0.metrics
+        &self.first.metrics
     }
 
     /// Returns the external filters.
     pub fn hooks(&self) -> &Hooks {
-        &self.0.hooks
+        &self.first.hooks
     }
 
     /// Reputation of domains and networks.
     pub fn reputation(&self) -> &Arc<ReputationStore> {
-        &self.0.reputation
+        &self.first.reputation
     }
 }
 
@@ -134,8 +148,8 @@ impl SmtpFilter for SpamFilter {
         &self,
         client: &SmtpConnectionInfo,
     ) -> Option<Box<dyn mail_filter::FilterSession>> {
-        let (state, filtering) = (&self.0, &client.filtering);
-        let hooks = filtering.hooks.then_some(&state.hooks);
+        let (state, filtering) = (&Arc::clone(&self.current.read()), &client.filtering);
+        let hooks = filtering.hooks.then_some(&*state.hooks);
         let session = match client.service {
             SmtpServiceKind::Mx if is_unfiltered(filtering) => return None,
             SmtpServiceKind::Mx => {
@@ -162,8 +176,8 @@ impl SmtpFilter for SpamFilter {
     }
 
     fn record_correspondents(&self, account: AccountId, addresses: &[Address]) {
-        if self.0.settings.enabled {
-            self.0.correspondents.record(account, addresses);
+        if self.current.read().settings.enabled {
+            self.first.correspondents.record(account, addresses);
         }
     }
 }

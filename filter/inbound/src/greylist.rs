@@ -51,6 +51,7 @@ pub enum GreylistDecision {
 }
 
 /// Greylist in the cluster's tables.
+#[derive(Clone)]
 pub struct Greylist {
     shared: Arc<dyn SharedTables>,
     settings: SpamFilterConfig,
@@ -60,6 +61,10 @@ impl Greylist {
     /// Creates a greylist in the cluster's tables.
     pub fn new(shared: Arc<dyn SharedTables>, settings: SpamFilterConfig) -> Greylist {
         Greylist { shared, settings }
+    }
+
+    pub(crate) fn with_settings(&self, settings: SpamFilterConfig) -> Greylist {
+        Greylist::new(Arc::clone(&self.shared), settings)
     }
 
     /// Decides whether to defer a message, based on its sender and recipients.

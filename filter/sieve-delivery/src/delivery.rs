@@ -154,6 +154,11 @@ enum Preparation {
 }
 
 impl SieveDelivery {
+    /// Source of the scripts and their limits.
+    pub fn store(&self) -> &SieveStore {
+        &self.dependencies.store
+    }
+
     /// Creates the service.
     pub fn new(dependencies: SieveDependencies) -> SieveDelivery {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);

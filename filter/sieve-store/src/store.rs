@@ -15,7 +15,7 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{AccountId, Feature};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::{
     AccountSieve, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, SieveChanged, SieveError,
@@ -34,7 +34,7 @@ const COMPILATIONS_MAX: usize = 2;
 pub struct SieveStore {
     pub(crate) mailstore: Arc<dyn Mailstore>,
     pub(crate) directory: Arc<dyn AccountDirectory>,
-    config: Arc<SieveConfig>,
+    config: watch::Sender<SieveConfig>,
     /// Domains that have a configured route, in lower case.
     pub(crate) routed_domains: Arc<[String]>,
     compilations: Arc<Semaphore>,
@@ -73,7 +73,7 @@ impl SieveStore {
         SieveStore {
             mailstore,
             directory,
-            config: Arc::new(config),
+            config: watch::Sender::new(config),
             routed_domains: Arc::new([]),
             namespaces: Arc::default(),
             compilations: Arc::new(Semaphore::new(COMPILATIONS_MAX)),
@@ -97,13 +97,18 @@ impl SieveStore {
     }
 
     /// Table `[sieve]` of the configuration.
-    pub fn config(&self) -> &SieveConfig {
-        &self.config
+    pub fn config(&self) -> SieveConfig {
+        self.config.borrow().clone()
+    }
+
+    /// Changes the limits, also of all clones.
+    pub fn set_config(&self, config: SieveConfig) {
+        self.config.send_replace(config);
     }
 
     /// Configured limits for running a script.
     pub fn run_limits(&self) -> Limits {
-        Limits { actions_max: self.config.actions_max as usize, ..Limits::default() }
+        Limits { actions_max: self.config().actions_max as usize, ..Limits::default() }
     }
 
     /// Reads the script list, vacation and forwarding, with their state numbers.
@@ -167,7 +172,7 @@ impl SieveStore {
         self.require_level().await?;
         let sieve = self.list(account).await?;
         let replaced = sieve.script(&ScriptRef::Name(name.to_owned()));
-        if replaced.is_none() && sieve.scripts.len() as u64 >= self.config.scripts_max {
+        if replaced.is_none() && sieve.scripts.len() as u64 >= self.config().scripts_max {
             return Err(SieveError::TooManyScripts);
         }
         let freed = replaced.map_or(0, |info| u64::from(info.size));
@@ -303,7 +308,7 @@ impl SieveStore {
                 text: ScriptText::Inline(text.to_vec()),
                 // Only `create` is that strict.
                 may_replace: refuse != Refuse::Undeliverable,
-                scripts_max: u32::try_from(self.config.scripts_max).unwrap_or(u32::MAX),
+                scripts_max: u32::try_from(self.config().scripts_max).unwrap_or(u32::MAX),
             };
             let save = Box::pin(self.change(account, change, if_in_state));
             let owner = PolicySubject::Account(account);
@@ -374,7 +379,7 @@ impl SieveStore {
     }
 
     fn check_size(&self, size: u64) -> Result<(), SieveError> {
-        let size_max = self.config.script_size_max.0;
+        let size_max = self.config().script_size_max.0;
         match size > size_max {
             true => Err(SieveError::TooLarge(size_max)),
             false => Ok(()),

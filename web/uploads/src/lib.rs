@@ -7,7 +7,13 @@
 //!
 //! *Architecture Invariant:* this crate knows no HTTP and no JMAP method.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, TryStreamExt, stream, stream::BoxStream};
@@ -46,9 +52,7 @@ pub struct UploadedFiles {
     mailstore: Option<Arc<dyn Mailstore>>,
     memory: MemoryPool,
     /// Maximum size of one file.
-    file_bytes_max: u64,
-    /// Maximum total size of an account's files.
-    account_bytes_max: u64,
+    file_bytes_max: Arc<AtomicU64>,
 }
 
 /// Uploaded file.
@@ -97,9 +101,19 @@ impl UploadedFiles {
             tables,
             memory,
             mailstore: None,
-            file_bytes_max,
-            account_bytes_max: file_bytes_max.saturating_mul(4),
+            file_bytes_max: Arc::new(file_bytes_max.into()),
         }
+    }
+
+    /// Replaces the maximum size of a file with one that can change.
+    #[must_use]
+    pub fn with_size_limit(self, file_bytes_max: Arc<AtomicU64>) -> UploadedFiles {
+        UploadedFiles { file_bytes_max, ..self }
+    }
+
+    /// Returns the current maximum size of a file.
+    pub fn file_bytes_max(&self) -> u64 {
+        self.file_bytes_max.load(Ordering::Relaxed)
     }
 
     /// Subjects files to [`Mailstore::check_upload`]. A refusal is reported as [`StoreError::Full`].
@@ -119,9 +133,10 @@ impl UploadedFiles {
         size: Option<u64>,
         content: impl Stream<Item = Result<Bytes, E>> + Send,
     ) -> Result<UploadedFile, UploadError> {
-        let size_max = size.unwrap_or(self.file_bytes_max);
-        if size_max > self.file_bytes_max {
-            return Err(UploadError::TooLarge(self.file_bytes_max));
+        let limit = self.file_bytes_max();
+        let size_max = size.unwrap_or(limit);
+        if size_max > limit {
+            return Err(UploadError::TooLarge(limit));
         }
         if let Some(mailstore) = &self.mailstore {
             let checked = mailstore.check_upload(account, size_max).await?;
@@ -224,7 +239,7 @@ impl UploadedFiles {
         let mut bytes: u64 = files.iter().map(|file| file.size).sum();
         let mut count = 0;
         while count + 1 < files.len()
-            && (bytes > self.account_bytes_max || files.len() - count > FILES_MAX)
+            && (bytes > self.file_bytes_max().saturating_mul(4) || files.len() - count > FILES_MAX)
         {
             bytes -= files[count].size;
             count += 1;

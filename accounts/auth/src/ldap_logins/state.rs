@@ -93,6 +93,7 @@ impl PasswordState {
         }
         (state.last_good).take_if(|good| now.distance(good.at) >= settings.outage_lifetime);
         (state.refusals).retain(|refusal| now.distance(refusal.bind.at) < REFUSAL_KEPT_FOR);
+        (state.refusals).retain(|it| it.reason.is_none() || it.bind.at >= settings.changed_at);
         if now.distance(state.failed_at) >= settings.failed_binds_window {
             state.failures = 0;
         }
@@ -130,7 +131,10 @@ impl PasswordState {
         let share = limit.saturating_sub(u64::from(!is_familiar));
         let mut refusals = self.refusals.iter();
         if let Some(good) = self.last_good.filter(|good| good.hash == *hash) {
-            let left = (settings.cache_lifetime).saturating_sub(now.distance(good.at));
+            let left = match good.at < settings.changed_at {
+                true => Duration::ZERO,
+                false => (settings.cache_lifetime).saturating_sub(now.distance(good.at)),
+            };
             // Only a timeout puts the last good password among the refusals. That is an outage.
             let has_timed_out = refusals.any(|refusal| refusal.bind.hash == *hash);
             if !left.is_zero() || has_timed_out && has_reached(limit / 2) {

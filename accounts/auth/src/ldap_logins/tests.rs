@@ -177,6 +177,17 @@ async fn repeated_login_needs_no_ldap_no_hash_and_no_table() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn verdicts_from_before_a_change_of_settings_are_checked_again() {
+    let mut site = Site::new().await;
+    for refusal in [None, Some("not in the filter"), None] {
+        sleep(Duration::from_secs(2)).await;
+        site.source.set_refusal("id-ann", refusal);
+        site.settings.changed_at = site.start.0.saturating_add(site.start.1.elapsed());
+        assert_eq!(site.node().log_in("first").await.is_ok(), refusal.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn concurrent_logins_share_one_bind() {
     let site = Site::new().await;
     let nodes = [site.node(), site.node(), site.node()];

@@ -24,7 +24,7 @@ pub(crate) async fn account_of_ldap_name(
     logins: &LoginServices,
     directory: &dyn AccountDirectory,
 ) -> Result<Option<Box<AccountRecord>>, LoginFailure> {
-    let Some(ldap) = &logins.foreign_passwords.ldap else {
+    let Some(ldap) = logins.foreign_passwords.ldap() else {
         return Ok(None);
     };
     let found = (ldap.names).account(name, logins.config.default_domain.as_ref(), directory);
@@ -75,7 +75,7 @@ impl LoginDriver {
         check: &PasswordCheck,
         logins: &LoginServices,
     ) -> Option<PasswordVerdict> {
-        let ldap = logins.foreign_passwords.ldap.as_ref()?;
+        let ldap = logins.foreign_passwords.ldap()?;
         let (index, _) = self.ldap_credential()?;
         if !ldap.check_cache(self.ldap_key(check.password(), logins)?) {
             return None;
@@ -135,7 +135,7 @@ impl LoginDriver {
         is_retry: bool,
         logins: &LoginServices,
     ) -> LdapVerdict {
-        let Some(ldap) = &logins.foreign_passwords.ldap else {
+        let Some(ldap) = logins.foreign_passwords.ldap() else {
             log_unavailable(&"the account is synced, but this node has no [ldap] section");
             return LdapVerdict::LdapDown;
         };
@@ -214,7 +214,7 @@ impl LoginDriver {
     /// True if a wrong password must get a temporary failure, as it does for synced accounts during
     /// an LDAP outage. The client could otherwise tell these accounts from unknown users.
     pub(super) fn must_hide_failure(&self, logins: &LoginServices) -> bool {
-        let ldap = logins.foreign_passwords.ldap.as_ref();
+        let ldap = logins.foreign_passwords.ldap();
         self.has_plaintext && ldap.is_some_and(|ldap| ldap.is_down())
     }
 }

@@ -66,7 +66,7 @@ impl TrialLogin<'_> {
     /// Fails if the store is unavailable.
     pub async fn is_limited(&self, record: &AccountRecord) -> Result<bool, StoreError> {
         let known = (record.credentials.iter()).find(|known| known.ldap_id().is_some());
-        match (&self.logins.foreign_passwords.ldap, known) {
+        match (self.logins.foreign_passwords.ldap(), known) {
             (Some(ldap), Some(known)) => ldap.is_limited(record.id, known).await,
             _ => Ok(false),
         }

@@ -14,9 +14,10 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    Job, SyncService,
+    Job, SettingsOrigin, SyncService,
     lease::{SyncLease, new_lease, record_and_release},
     report::failed,
+    schedule::OUTDATED,
     state::{State, has_synced_accounts},
 };
 use crate::{Progress, reconcile};
@@ -27,6 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between attempts to get a lease that another node holds.
 const CONTENDED_PAUSE: Duration = Duration::from_millis(500);
 
+/// Interval at which a running sync checks that its settings are still the cluster's.
+const SETTINGS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Timeout for a requested sync to acquire the lease.
 const LEASE_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
@@ -35,11 +39,12 @@ pub(super) struct Runner<'a> {
     service: &'a SyncService,
     lease: SyncLease<'a>,
     since: Instant,
+    last_sync: Option<Instant>,
 }
 
 impl<'a> Runner<'a> {
     pub fn new(service: &'a SyncService) -> Runner<'a> {
-        Runner { service, lease: new_lease(service), since: Instant::now() }
+        Runner { service, lease: new_lease(service), since: Instant::now(), last_sync: None }
     }
 
     /// Runs scheduled and requested syncs. Never returns.
@@ -68,8 +73,13 @@ impl<'a> Runner<'a> {
         }
         let (now, uptime) = (service.now(), self.since.elapsed());
         let state = State::decode(self.lease.value());
-        let due_in = (service.settings).due_in(&state, &service.node, now, uptime);
-        if !due_in.is_zero() {
+        let (settings, origin) = (&service.settings, (service.origin)().await?);
+        if settings.obstacle(origin, &state, &service.node).is_some() {
+            return Ok(POLL_INTERVAL);
+        }
+        let due_in = settings.due_in(&state, &service.node, now, uptime);
+        let idle = self.last_sync.map(|at| at.elapsed());
+        if !due_in.is_zero() && !settings.is_urgent(origin, &state, &service.node, idle) {
             return Ok(due_in.min(POLL_INTERVAL));
         }
         if self.lease.try_acquire().await? {
@@ -94,10 +104,15 @@ impl<'a> Runner<'a> {
     }
 
     async fn wait_for_lease(&mut self) -> Result<(), String> {
-        let since = Instant::now();
+        let (service, since) = (self.service, Instant::now());
         while since.elapsed() < LEASE_WAIT_MAX {
             let describe = |error: StoreError| error.to_string();
             self.lease.refresh().await.map_err(describe)?;
+            let origin = (service.origin)().await.map_err(describe)?;
+            let state = State::decode(self.lease.value());
+            if let Some(why) = service.settings.obstacle(origin, &state, &service.node) {
+                return Err(why.to_owned());
+            }
             if self.lease.try_acquire().await.map_err(describe)? {
                 return Ok(());
             }
@@ -132,10 +147,12 @@ impl<'a> Runner<'a> {
             () = self.lease.hold(), if !dry_run => {
                 failed("another node has taken over the lease and will repeat the sync")
             }
+            () = until_outdated(service), if !dry_run => failed(OUTDATED),
         };
         drop(task);
         let run = self.describe(id, started, dry_run, report);
         if !dry_run {
+            self.last_sync = Some(Instant::now());
             log(&run);
             if let Err(error) = record_and_release(service, &mut self.lease, &run).await {
                 warn!(%error, "cannot record the result of the LDAP sync; it will be repeated");
@@ -159,6 +176,13 @@ impl<'a> Runner<'a> {
             dry_run,
             report,
         }
+    }
+}
+
+/// Waits for a change of the site settings. Without the directory, a sync cannot write either.
+async fn until_outdated(service: &SyncService) {
+    while !matches!((service.origin)().await, Ok(SettingsOrigin::Outdated)) {
+        sleep(SETTINGS_CHECK_INTERVAL).await;
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The node that ran the last sync is due first, so it keeps the job, and syncs do not alternate
 //! between LDAP servers whose data may differ. Nodes whose settings differ from those of the last
-//! completed sync wait longer, or the nodes would undo each other's changes.
+//! completed sync wait longer, or the nodes would undo each other's changes. The cluster's
+//! site settings take precedence: see [`SettingsOrigin`].
 
 use std::time::Duration;
 
@@ -11,7 +12,11 @@ use mailrook_config::LdapConfig;
 use mailrook_types::{Domain, Timestamp};
 use serde_json::json;
 
-use super::state::State;
+use super::state::{State, Success};
+
+/// Reason for which a node with [`SettingsOrigin::Outdated`] does not sync.
+pub(super) const OUTDATED: &str =
+    "this node has not applied the current site settings: see `mailrook status`";
 
 /// Extra delay for the nodes that did not run the last sync.
 const STEP_IN_DELAY: Duration = Duration::from_secs(30);
@@ -27,6 +32,20 @@ const OVERDUE_INTERVALS: u32 = 3;
 /// Minimum time before the sync counts as stale; longer than a restart.
 const OVERDUE_MIN: Duration = Duration::from_secs(60);
 
+/// Relation of a node's `[ldap]` to the site settings that the cluster stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SettingsOrigin {
+    /// The site settings alone decide which accounts exist. The node takes over at once from one
+    /// that has synced with other settings.
+    Site,
+    /// The node has settings of its own, which override no site setting unintentionally.
+    Node,
+    /// The node overrides a site setting. It never takes over from a node with other settings.
+    Override,
+    /// The node has not applied the current site settings, and does not sync.
+    Outdated,
+}
+
 /// The parts of `[ldap]` that concern the sync.
 #[derive(Clone, Debug)]
 pub struct SyncSettings {
@@ -36,6 +55,8 @@ pub struct SyncSettings {
     pub(super) disable_percent_max: u64,
     pub(super) group_domain: Option<Domain>,
     pub(super) report_missing_members: bool,
+    /// True if these settings replace others in a running node, which then repeats its last sync.
+    pub is_changed: bool,
     /// Fault injection for tests: true if each sync hangs after its first write.
     pub hang_after_first_write: bool,
 }
@@ -62,12 +83,57 @@ impl From<&LdapConfig> for SyncSettings {
             disable_percent_max: config.disable_percent_max,
             group_domain: config.group_domain.clone(),
             report_missing_members: config.report_missing_members,
+            is_changed: false,
             hang_after_first_write: false,
         }
     }
 }
 
 impl SyncSettings {
+    /// True for a setting, such as `ldap.user_filter`, that is part of the digest.
+    pub fn decides_accounts(name: &str) -> bool {
+        let ends = ["preset", "base_dn", "_filter", "_attribute", "_attributes", "group_domain"];
+        name.starts_with("ldap.") && ends.iter().any(|end| name.ends_with(end))
+    }
+
+    /// Gives the reason if `node` must not sync.
+    pub(super) fn obstacle(
+        &self,
+        origin: SettingsOrigin,
+        state: &State,
+        node: &str,
+    ) -> Option<&'static str> {
+        let is_foreign = |last: &Success| last.digest != self.digest && last.node != node;
+        match origin {
+            SettingsOrigin::Outdated => Some(OUTDATED),
+            SettingsOrigin::Override if state.last_success.as_ref().is_some_and(is_foreign) => {
+                Some(
+                    "this node overrides the cluster's [ldap] settings: remove the override that \
+                 `mailrook status` names, or sync on another node",
+                )
+            }
+            _ => None,
+        }
+    }
+
+    /// True if new settings call for a sync now. `idle` is the time since the last one with them on
+    /// `node`.
+    pub(super) fn is_urgent(
+        &self,
+        origin: SettingsOrigin,
+        state: &State,
+        node: &str,
+        idle: Option<Duration>,
+    ) -> bool {
+        let ran_last = state.last_run.as_ref().is_some_and(|last| last.node == node);
+        let differs = state.last_success.as_ref().is_some_and(|last| last.digest != self.digest);
+        let takes_over = origin == SettingsOrigin::Site && differs;
+        match idle {
+            None => takes_over || self.is_changed && ran_last,
+            Some(idle) => takes_over && idle >= self.interval,
+        }
+    }
+
     /// Time without a completed sync after which the accounts count as stale.
     pub(super) fn overdue_after(&self) -> Duration {
         (self.interval * OVERDUE_INTERVALS).max(OVERDUE_MIN)

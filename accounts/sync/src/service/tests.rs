@@ -30,6 +30,7 @@ struct Site {
 struct Node {
     service: Arc<SyncService>,
     source: Arc<MemorySource>,
+    origin: Arc<Mutex<SettingsOrigin>>,
     task: JoinHandle<()>,
 }
 
@@ -53,6 +54,7 @@ impl Site {
             disable_percent_max: 10,
             group_domain: None,
             report_missing_members: true,
+            is_changed: false,
             hang_after_first_write: false,
         };
         let store = Arc::new(self.store.clone());
@@ -66,9 +68,12 @@ impl Site {
         );
         let (base, since) = self.epoch;
         service.clock = Box::new(move || base.saturating_add(since.elapsed()));
+        let origin = Arc::new(Mutex::new(SettingsOrigin::Node));
+        let read = Arc::clone(&origin);
+        let service = service.with_origin(move || Box::pin(std::future::ready(Ok(*read.lock()))));
         let service = Arc::new(service);
         let task = tokio::spawn(Arc::clone(&service).run(ShutdownSignal::never()));
-        Node { service, source, task }
+        Node { service, source, origin, task }
     }
 
     async fn status(&self) -> AccountSyncStatus {
@@ -192,6 +197,39 @@ async fn a_node_with_other_settings_stands_back_until_it_is_alone() {
     returned.sync().await;
     sleep(INTERVAL * 5).await;
     assert_eq!(site.is_enabled("bob").await, Some(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn site_settings_take_over_at_once_and_an_override_never_takes_back() {
+    let site = Site::new().await;
+    let forgotten = site.start("n1", "a", &["ann", "bob"]);
+    *forgotten.origin.lock() = SettingsOrigin::Override;
+    forgotten.sync().await;
+    let current = site.start("n2", "b", &["ann"]);
+    *current.origin.lock() = SettingsOrigin::Site;
+    sleep(LEASE).await;
+    assert_eq!(site.is_enabled("bob").await, Some(false));
+
+    current.task.abort();
+    sleep(INTERVAL * 10).await;
+    assert!(forgotten.sync().await.report.error.unwrap().contains("overrides"));
+    assert_eq!(site.is_enabled("bob").await, Some(false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn outdated_settings_end_a_sync_and_prevent_the_next() {
+    let site = Site::new().await;
+    let node = site.start("n1", "a", &["ann"]);
+    node.source.set_delay(LEASE);
+    node.service.start(AccountSyncOptions::default()).await.unwrap();
+    *node.origin.lock() = SettingsOrigin::Outdated;
+    sleep(INTERVAL * 5).await;
+    assert!(node.sync().await.report.error.unwrap().contains("current site settings"));
+    assert_eq!(site.is_enabled("ann").await, None);
+
+    *node.origin.lock() = SettingsOrigin::Site;
+    sleep(LEASE * 2).await;
+    assert_eq!(site.is_enabled("ann").await, Some(true));
 }
 
 #[tokio::test(start_paused = true)]

@@ -154,3 +154,15 @@ fn changes_mask_the_key_of_a_blocklist() {
     let shown = format!("{:?}", (SiteSettings::default().changes(&new), new.masked(), config));
     assert_eq!((shown.matches("***.zen.dq.").count(), shown.contains("s3cret")), (3, false));
 }
+
+#[test]
+fn masked_zone_gets_its_key_back_only_if_that_is_unambiguous() {
+    let list = |key: &str| format!("[[filter.list]]\nzone = '{key}.zen.test'\npoints = 3.0\n");
+    let stored = site(&list("k3y"));
+    let mut pasted = stored.masked();
+    assert!(pasted.clone().unmask(&SiteSettings::default()).is_err());
+    assert!(pasted.clone().unmask(&site(&(list("k3y") + &list("k4y")))).is_err());
+    pasted.unmask(&stored).unwrap();
+    assert_eq!(pasted, stored);
+    assert_eq!(site(&list("k3y.")).mask_text("k3y..zen.test is invalid"), "*** is invalid");
+}

@@ -3,8 +3,10 @@
 use crate::DnsName;
 
 /// First labels of public zones, besides those that end in `bl` or `wl`.
-const PUBLIC_LABELS: &str = "all allow b black block combined deny dnsbl dyna grey hostkarma ips \
-    ix list lists multi noptr rep score spam spamrbl truncate uribl white z zen zrd";
+const PUBLIC_LABELS: &str = "all allow allowlist auth b backscatter black blacklist block \
+    blocklist bogons combined db deny dul dyna fresh grey hostkarma http ips ix list lists local \
+    multi noptr rep sbl-xbl score smtp socks spam spamrbl spamsources truncate web white \
+    whitelist z zen zombie zrd";
 
 /// Length from which a label is taken for a key, wherever it stands.
 const KEY_CHARS_MIN: usize = 20;

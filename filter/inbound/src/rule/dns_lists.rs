@@ -5,14 +5,14 @@ use crate::{
     spam_report::SpamReport,
 };
 
-/// Adds the scores of DNS list hits. Each rule is named after the list's zone:
+/// Adds the scores of DNS list hits. Each rule is named after the list's zone, without its key:
 /// `LISTED_ZEN_SPAMHAUS_ORG`.
 pub(crate) fn score_dns_lists(found: &[DnsListResult], report: &mut SpamReport) {
     for one in found {
         match one.answer {
             DnsListScore::Listed(points) => {
-                let zone = one.zone.as_str().to_ascii_uppercase().replace(['.', '-'], "_");
-                report.add_match(format!("LISTED_{zone}"), points);
+                let zone = one.zone.as_str().replace("***.", "").replace(['.', '-'], "_");
+                report.add_match(format!("LISTED_{}", zone.to_ascii_uppercase()), points);
             }
             DnsListScore::NotListed => {}
             DnsListScore::Unknown => report.add_unknown("lists"),

@@ -24,6 +24,11 @@ pub trait Methods: Send + Sync {
         call: Invocation,
         context: &'a mut CallContext,
     ) -> BoxFuture<'a, Result<Vec<Invocation>, MethodError>>;
+
+    /// Returns the current account properties of a capability, if they can change at run time.
+    fn live_account_properties(&self, _capability: &str) -> Option<Value> {
+        None
+    }
 }
 
 /// Executes a request's calls in order. A failed call does not prevent the next one

@@ -100,7 +100,7 @@ impl MailAccount<'_> {
     pub(crate) async fn reserve_memory(&self, size: u64) -> Result<Reservation, StoreError> {
         let pool = self.methods.store.memory_pool();
         let owner = ResourceOwner::Account(self.uploader().0);
-        let peak = message_peak(size.min(self.methods.message_bytes_max as u64));
+        let peak = message_peak(size.min(self.methods.message_bytes_max() as u64));
         Ok(pool.reserve(MemoryUse::Jmap, owner, peak).await?)
     }
 

@@ -28,7 +28,10 @@ mod whole_object;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_bayes::JunkTrainer;
@@ -66,7 +69,7 @@ pub struct MailMethods {
     store: Arc<dyn Mailstore>,
     uploads: Arc<dyn UploadSource>,
     /// Maximum size of a new message.
-    message_bytes_max: usize,
+    message_bytes_max: Arc<AtomicU64>,
     trainer: Option<JunkTrainer>,
     sharing: Option<Sharing>,
     /// Accounts whose shards are known to track their changes.
@@ -86,13 +89,23 @@ impl MailMethods {
         MailMethods {
             store,
             uploads,
-            message_bytes_max,
+            message_bytes_max: Arc::new(AtomicU64::new(message_bytes_max as u64)),
             trainer: None,
             sharing: None,
             tracking_accounts: Cache::new(TRACKING_ACCOUNTS_MAX),
             indexes: IndexCache::default(),
             sort_keys: SortKeyCache::default(),
         }
+    }
+
+    /// Replaces the maximum size of a new message with one that can change.
+    #[must_use]
+    pub fn with_size_limit(self, message_bytes_max: Arc<AtomicU64>) -> MailMethods {
+        MailMethods { message_bytes_max, ..self }
+    }
+
+    fn message_bytes_max(&self) -> usize {
+        usize::try_from(self.message_bytes_max.load(Ordering::Relaxed)).unwrap_or(usize::MAX)
     }
 
     /// Trains the spam filter from users' actions on their mail.
@@ -114,7 +127,7 @@ impl MailMethods {
     /// Properties of the capability for each account, in the session object (RFC 8621 §1.3.1).
     pub fn account_properties(&self) -> Value {
         // Base64 expands 57 bytes to 78.
-        let attachments = self.message_bytes_max / 78 * 57;
+        let attachments = self.message_bytes_max() / 78 * 57;
         json!({
             "maxMailboxesPerEmail": mailrook_store_api::shard::limits::COPIES_MAX,
             "maxMailboxDepth": MailboxName::DEPTH_MAX,
@@ -174,6 +187,10 @@ impl MailMethods {
 }
 
 impl Methods for MailMethods {
+    fn live_account_properties(&self, capability: &str) -> Option<Value> {
+        (capability == MAIL_CAPABILITY).then(|| self.account_properties())
+    }
+
     fn call<'a>(
         &'a self,
         call: Invocation,

@@ -109,6 +109,14 @@ impl SieveMethods {
 }
 
 impl Methods for SieveMethods {
+    fn live_account_properties(&self, capability: &str) -> Option<Value> {
+        match capability {
+            SIEVE_CAPABILITY => Some(self.sieve_account_properties()),
+            FILTERS_CAPABILITY => Some(self.filters_account_properties()),
+            _ => None,
+        }
+    }
+
     fn call<'a>(
         &'a self,
         call: Invocation,

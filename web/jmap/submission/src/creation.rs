@@ -153,7 +153,8 @@ impl SubmissionMethods {
         };
         let submitted = self.submitter.submit(submission).await;
         submitted.map_err(|refusal| {
-            refusal_error(refusal, sole_recipient.as_ref(), self.message_bytes_max)
+            let size_max = self.message_bytes_max.load(std::sync::atomic::Ordering::Relaxed);
+            refusal_error(refusal, sole_recipient.as_ref(), size_max)
         })?;
         let created = held.to_object().as_object().cloned().unwrap_or_default();
         Ok((email_id, created))

@@ -23,7 +23,7 @@ mod team;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
@@ -80,7 +80,7 @@ pub struct SubmissionMethods {
     /// Methods of `Email`, for changes after sending.
     pub emails: Arc<dyn Methods>,
     /// Maximum message size.
-    pub message_bytes_max: u64,
+    pub message_bytes_max: Arc<AtomicU64>,
 }
 
 /// Properties of the submission capability for an account.

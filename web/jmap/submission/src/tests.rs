@@ -96,7 +96,7 @@ impl Rig {
             queue: store,
             submitter: Arc::new(SmtpServer::new(settings, smtp)),
             emails: Arc::new(EchoedEmails),
-            message_bytes_max: 1 << 20,
+            message_bytes_max: Arc::new((1_u64 << 20).into()),
         };
         jmap.register("", Arc::new(methods.clone()));
         Rig { jmap, methods }

@@ -13,7 +13,7 @@ pub struct JmapCapability {
     pub uri: &'static str,
     /// Server-wide properties of the capability, as listed in the session object.
     pub properties: Value,
-    /// Per-account properties of the capability, as listed in the session object.
+    /// Per-account properties in the session object, unless `methods` has live ones.
     pub account_properties: Value,
     /// Data types whose methods the capability provides, such as `Email`.
     pub data_types: &'static [&'static str],
@@ -21,6 +21,12 @@ pub struct JmapCapability {
     pub polled_types: &'static [&'static str],
     /// Implementation of the methods.
     pub methods: Arc<dyn Methods>,
+}
+
+impl JmapCapability {
+    pub(super) fn live_account_properties(&self) -> Option<Value> {
+        self.methods.live_account_properties(self.uri)
+    }
 }
 
 /// Methods of all capabilities.

@@ -82,8 +82,10 @@ impl JmapServer {
         // RFC 8620 §2 advises against an entry for the core, but mujmap cannot parse the session without it.
         let primary_accounts = self.by_capability(json!(own), |_| json!(own));
         let accounts = self.session_accounts(user, shared);
+        let max_size_upload = self.uploads.file_bytes_max();
+        let limits = Limits { max_size_upload, ..Limits::clone(&self.limits) };
         json!({
-            "capabilities": self.by_capability(json!(*self.limits), |capability| {
+            "capabilities": self.by_capability(json!(limits), |capability| {
                 capability.properties.clone()
             }),
             "accounts": accounts,
@@ -124,7 +126,10 @@ impl JmapServer {
             });
             (owner.to_string(), account)
         };
-        let all = self.by_capability(json!({}), |capability| capability.account_properties.clone());
+        let all = self.by_capability(json!({}), |capability| {
+            let live = capability.live_account_properties();
+            live.unwrap_or_else(|| capability.account_properties.clone())
+        });
         let mut accounts = Map::from_iter([entry(user.account, &user.address, false, all)]);
         accounts.extend(shared.iter().map(|shared| {
             let applying = shared.capabilities.iter().cloned();
@@ -158,6 +163,9 @@ impl JmapServer {
     /// it, so it is computed from the object's inputs, without building the object.
     pub(super) fn session_state(&self, user: &RequestUser, shared: &[SharedAccount]) -> String {
         let mut hasher = blake3::Hasher::new_keyed(&self.capabilities_digest);
+        for live in self.capabilities.iter().filter_map(JmapCapability::live_account_properties) {
+            hasher.update(live.to_string().as_bytes());
+        }
         hasher.update(&user.account.0.to_be_bytes());
         hasher.update(user.address.to_string().as_bytes());
         for shared in shared {

@@ -31,7 +31,7 @@ impl BlobMethods {
     /// Properties of the capability for each account.
     pub fn account_properties(&self) -> Value {
         json!({
-            "maxSizeBlobSet": self.0.message_bytes_max,
+            "maxSizeBlobSet": self.0.message_bytes_max(),
             "maxDataSources": DATA_SOURCES_MAX,
             "supportedTypeNames": lookup::TYPES,
             "supportedDigestAlgorithms": get::DIGESTS.map(|(name, _)| name),
@@ -40,6 +40,10 @@ impl BlobMethods {
 }
 
 impl Methods for BlobMethods {
+    fn live_account_properties(&self, capability: &str) -> Option<Value> {
+        (capability == BLOB_CAPABILITY).then(|| self.account_properties())
+    }
+
     fn call<'a>(
         &'a self,
         call: Invocation,

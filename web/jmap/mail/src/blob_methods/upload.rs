@@ -130,8 +130,8 @@ async fn store(
                 return Err(wrong(text.to_owned()));
             }
         }
-        if file.len() > methods.message_bytes_max {
-            return Err(too_large(methods.message_bytes_max as u64));
+        if file.len() > methods.message_bytes_max() {
+            return Err(too_large(methods.message_bytes_max() as u64));
         }
     }
     let size = file.len();

@@ -124,7 +124,7 @@ impl MailAccount<'_> {
 
     /// Refuses an email that is too large, or for which a guest lacks a right.
     fn check_new_email(&self, email: &NewEmail) -> Result<(), SetError> {
-        let max = self.methods.message_bytes_max;
+        let max = self.methods.message_bytes_max();
         if email.raw.len() > max {
             let text =
                 format!("a message can be at most {max} bytes long, including encoded attachments");

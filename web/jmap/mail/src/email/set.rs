@@ -171,8 +171,8 @@ impl EmailSetter<'_> {
             let bytes = blob.read_all().await.map_err(store_set_error)?;
             budget.spend(bytes.len())?;
             len += bytes.len().saturating_mul(parts);
-            if len > self.methods.message_bytes_max {
-                let max = self.methods.message_bytes_max;
+            if len > self.methods.message_bytes_max() {
+                let max = self.methods.message_bytes_max();
                 let text = format!("the attachments exceed the message size limit of {max} bytes");
                 return Err(SetError::new(SetErrorType::TooLarge, text));
             }
