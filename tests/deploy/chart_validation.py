@@ -133,19 +133,6 @@ class Chart(unittest.TestCase):
         helm("upgrade", "down", {"replicas": 3})
         helm("upgrade", "down", {"replicas": 5})
 
-    def test_only_new_sites_search_visible_text(self):
-        def is_on_after(command, release, values):
-            helm(command, release, values)
-            path = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/{release}-mailrook"
-            spec = json.dumps(json.loads(call(path))["spec"])
-            return "MAILROOK__IMAP__SEARCH_VISIBLE_TEXT" in spec
-
-        self.assertTrue(is_on_after("install", "new", {}))
-        self.assertTrue(is_on_after("upgrade", "new", {"replicas": 4}))
-        off = {"config": "[imap]\nsearch_visible_text = false\n"}
-        self.assertFalse(is_on_after("install", "old", off))
-        self.assertFalse(is_on_after("upgrade", "old", {"replicas": 4}))
-
     def test_bad_values_are_named(self):
         for key, value in [("hostname", ""), ("tlsSecret", ""), ("replicas", 2), ("replica", 3)]:
             self.assertRaisesRegex(AssertionError, key, render, "plain", {key: value})

@@ -42,7 +42,8 @@ pub struct InvalidAnswer {
 }
 
 impl InvalidAnswer {
-    fn new(why: impl Into<String>) -> InvalidAnswer {
+    /// An error without a suggested correction.
+    pub fn new(why: impl Into<String>) -> InvalidAnswer {
         InvalidAnswer { why: why.into(), meant: None }
     }
 

@@ -51,17 +51,13 @@ codes = ["127.0.1.2=3.0", "127.0.1.4=4.0", "127.0.1.5=4.0", "127.0.1.6=4.0"]"#,
 
 /// Shows the terms, and asks which blocklists to use.
 pub fn offer() -> Vec<Blocklist> {
-    let mut question = format!(
+    let question = format!(
         "DNS blocklists catch more spam. Their operators see your senders' IP addresses or \
          domains.\n{}Use DNS blocklists (spamhaus, spamcop, all)?",
         all_terms()
     );
-    loop {
-        if let Some(chosen) = parse_answer(&questions::answer_to_offer(&question)) {
-            return chosen;
-        }
-        question = "Enter spamhaus, spamcop, all or no".to_owned();
-    }
+    let hint = || "Enter spamhaus, spamcop, all or no".to_owned();
+    questions::offer(&question, |answer| parse_answer(answer).ok_or_else(hint)).unwrap_or_default()
 }
 
 /// Terms of use of the chosen blocklists.
@@ -83,10 +79,7 @@ pub fn missing_tables(chosen: &[Blocklist], config: &Config) -> String {
 }
 
 /// Explains how to add blocklists to a configuration without any.
-pub fn instructions(config: &Config, program: &str) -> String {
-    if !config.filter.enabled || !config.filter.list.is_empty() {
-        return String::new();
-    }
+pub fn instructions(program: &str) -> String {
     format!(
         "\nDNS blocklists are off. If their terms suit you, add one with `{program} setup \
          --blocklist NAME`:\n{}",
@@ -105,7 +98,6 @@ fn all_terms() -> String {
 
 fn parse_answer(answer: &str) -> Option<Vec<Blocklist>> {
     match answer.trim().to_lowercase().as_str() {
-        "n" | "no" => Some(Vec::new()),
         "y" | "yes" | "all" => Some(PROVIDERS.iter().map(|provider| provider.choice).collect()),
         names => {
             let names = names.split([',', ' ']).filter(|name| !name.is_empty());
@@ -135,11 +127,10 @@ mod tests {
 
     #[test]
     fn only_chosen_blocklists_are_added_once() {
-        for (answer, zones) in [("\n", 0), ("no", 0), ("none", 0), ("SpamCop", 1), ("all", 3)] {
+        for (answer, zones) in [("\n", 0), ("none", 0), ("SpamCop", 1), ("all", 3)] {
             let config = configured(answer);
             assert_eq!(config.filter.list.len(), zones, "{answer}");
             assert_eq!(missing_tables(&parse_answer(answer).unwrap(), &config), "");
-            assert_eq!(instructions(&config, "mailrook").contains("non-commercial"), zones == 0);
         }
         assert_eq!(parse_answer("spamhouse"), None);
     }
@@ -148,7 +139,12 @@ mod tests {
     fn joining_node_copies_the_offered_blocklists() {
         let member = configured("all");
         let mut text = BASE.to_owned();
-        crate::shared_settings::add(&mut text, Path::new("/m.toml"), SharedSettings::of(&member));
+        crate::shared_settings::add(
+            &mut text,
+            Path::new("/m.toml"),
+            SharedSettings::of(&member),
+            &[],
+        );
         assert_eq!(parsed(&text).filter.list, member.filter.list);
     }
 }

@@ -41,8 +41,8 @@ impl ConfigurationSettings<'_> {
     /// Returns the text of the configuration file.
     pub fn text(&self) -> String {
         let mut text = format!(
-            "# Mailrook configuration. Settings not listed here use their defaults; `mailrook \
-             config example` documents them all.\n# After a change, run `mailrook config check`, \
+            "# Settings of this node; `mailrook config example` documents them all.\n# `mailrook config set` changes site settings \
+             for all nodes; this file overrides them.\n# After an edit, run `mailrook config check`, \
              then `mailrook reload`, which lists settings that need a restart.\n\n# DNS name of \
              this server, also used in greetings and as the HELO name.\nhostname = {}\n",
             quoted(self.host_name)
@@ -126,20 +126,6 @@ pub fn without_store_creation(text: &str) -> Option<String> {
         "# Refuse to start without the store, whose disk may not be mounted.\ncreate = false\n";
     let is_set = file.get("store").is_some_and(|store| store.get("create").is_some());
     (!is_set).then(|| with_setting(text, "[store]", setting))
-}
-
-/// Empties `filter.trusted` in the text of a new configuration file.
-pub fn without_trusted_networks(text: &str) -> String {
-    let setting = "# Filter mail from loopback too, where a proxy or tunnel may deliver it.\n\
-                   trusted = []\n";
-    with_setting(text, "[filter]", setting)
-}
-
-/// Turns on `imap.search_visible_text` in the text of a new configuration file.
-pub fn with_visible_text_search(text: &str) -> String {
-    let setting = "# Let mail clients search attached documents, and skip markup.\n\
-                   search_visible_text = true\n";
-    with_setting(text, "[imap]", setting)
 }
 
 /// Adds lines to the table with this header, creating the table if it is missing.
@@ -315,32 +301,6 @@ mod tests {
         }
         let explicit = format!("{text}[store]\ncreate = true\n");
         assert_eq!(without_store_creation(&explicit), None);
-    }
-
-    #[test]
-    fn joining_node_trusts_loopback_only_if_the_cluster_does() {
-        let host = Domain::parse("mail.example.org").unwrap();
-        let plain = settings(&host, &[]).text();
-        for (member, is_trusted) in
-            [(without_trusted_networks(&plain), false), (plain.clone(), true)]
-        {
-            let shared = mailrook_config::SharedSettings::of(&parsed(&member));
-            let mut joining = plain.clone();
-            crate::shared_settings::add(&mut joining, Path::new("/m.toml"), shared);
-            assert_eq!(!parsed(&joining).filter.trusted.is_empty(), is_trusted, "{joining}");
-        }
-    }
-
-    #[test]
-    fn joining_node_searches_visible_text_only_if_the_cluster_does() {
-        let host = Domain::parse("mail.example.org").unwrap();
-        let plain = settings(&host, &[]).text();
-        for (member, is_on) in [(with_visible_text_search(&plain), true), (plain.clone(), false)] {
-            let shared = mailrook_config::SharedSettings::of(&parsed(&member));
-            let mut joining = plain.clone();
-            crate::shared_settings::add(&mut joining, Path::new("/m.toml"), shared);
-            assert_eq!(parsed(&joining).imap.search_visible_text, is_on, "{joining}");
-        }
     }
 
     #[test]

@@ -48,13 +48,6 @@ pub fn enabled_in(text: &str, address: &ListenAddress) -> String {
     configuration::with_setting(text, "[admin]", &setting)
 }
 
-/// Turns off `login.admin_self_enrolment` in the text of a new configuration file.
-pub fn without_self_enrolment(text: &str) -> String {
-    let setting = "# Administrators get their second factor from `mailrook admin second-factor`.\n\
-                   admin_self_enrolment = false\n";
-    configuration::with_setting(text, "[login]", setting)
-}
-
 /// URL of the console, if it listens on a known port.
 pub fn url(config: &Config) -> Option<String> {
     let (host, port) = match config.admin.listen_tls.first()? {
@@ -95,11 +88,6 @@ mod tests {
 
     fn parsed(text: &str) -> Config {
         Config::parse(text, Path::new("/etc/mailrook/mailrook.toml")).unwrap()
-    }
-
-    #[test]
-    fn new_site_forbids_self_enrolment() {
-        assert!(!parsed(&without_self_enrolment(BASE)).login.admin_self_enrolment);
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! `mailrook setup`: prepares a new machine as a server, or as a node of a cluster.
 //!
 //! - `answers` validates the input, `questions` asks for what is missing.
+//! - `console`, `web`, `backup` and `blocklists` add the optional parts, with their `secrets`.
 //! - `machine` and `ports` examine the machine; `plan` derives the steps from that, and has no side
 //!   effects.
 //! - `steps` carries them out, with `configuration`, `certificate` and `temporary_server`;
-//!   `first_account` adds the first domain and account.
+//!   `site_settings` and `first_account` then fill the directory.
 //! - `report` tells the administrator what to do next.
 //!
 //! Setup is idempotent: each step checks the current state first, so an interrupted setup can be
@@ -14,6 +15,7 @@
 //! `mailrook` binary and talks to it through the admin socket.
 
 mod answers;
+mod backup;
 mod blocklists;
 mod certificate;
 mod configuration;
@@ -26,10 +28,13 @@ mod plan;
 mod ports;
 mod questions;
 mod report;
+mod secrets;
 mod self_signed;
 mod shared_settings;
+mod site_settings;
 mod steps;
 mod temporary_server;
+mod web;
 
 use std::{
     fs::File,
@@ -39,6 +44,7 @@ use std::{
 };
 
 use answers::{InvalidAnswer, ServiceAddress};
+use backup::BackupOptions;
 use blocklists::Blocklist;
 use certificate::CertificateSource;
 use clap::Args;
@@ -48,7 +54,7 @@ use machine::{MachineFacts, ServerStarter};
 use mailrook_admin_api::{AdminClient, AdminRequest, Secret};
 use mailrook_admin_cli::{CliError, Output, generate_password};
 use mailrook_config::{
-    self, Config, DEFAULT_DATA_DIR, DnsServerAddress, Environment, ListenAddress,
+    self, Config, DEFAULT_DATA_DIR, DnsServerAddress, Environment, ListenAddress, SharedSettings,
 };
 use mailrook_control::{SharedSettingsError, fetch_shared_settings};
 use mailrook_dns::{
@@ -56,10 +62,12 @@ use mailrook_dns::{
     resolve::{LookupError, QueryType, open_resolver},
 };
 use mailrook_net::{Certificates, is_public_address};
+use mailrook_privileges::UnixIdentity;
 use mailrook_transport::JoinToken;
 use mailrook_types::{Address, Domain};
 use plan::{FileChange, Membership, SetupGoal, SetupRefusal, SetupStep};
 use report::{SelfSignedCertificate, SetupReport};
+use secrets::SecretSource;
 use serde_json::json;
 use steps::StepContext;
 use tokio::{runtime::Runtime, time::timeout};
@@ -139,6 +147,20 @@ pub struct SetupArgs {
     /// Spamhaus is free only for low-volume, non-commercial use; --dry-run shows the terms
     #[arg(long, value_name = "NAME", value_enum, value_delimiter = ',')]
     blocklist: Vec<Blocklist>,
+    /// Order certificates from Let's Encrypt or this ACME directory, accepting the CA's terms, also
+    /// in an existing configuration; none skips the question
+    #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = web::DEFAULT_CA, value_parser = web::parse_ca, conflicts_with = "join")]
+    acme: Option<String>,
+    /// Enable the webmail on this address (*:443 if omitted), also in an existing configuration;
+    /// none skips the question
+    #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = web::DEFAULT_WEBMAIL, value_parser = web::parse_webmail, conflicts_with = "join")]
+    webmail: Option<ServiceAddress>,
+    #[command(flatten)]
+    backups: BackupOptions,
+    /// Copy FILE to the missing file of this name that a setting needs, such as
+    /// ldap-password=/root/secret
+    #[arg(long, value_name = "NAME=FILE", value_parser = SecretSource::parse)]
+    secret_file: Vec<SecretSource>,
     /// DNS resolver (default: the system's)
     #[arg(long, value_name = "ADDRESS")]
     dns_server: Vec<String>,
@@ -196,6 +218,31 @@ struct PlannedConfiguration {
     file: FileChange,
     certificate: CertificateSource,
     account: Option<(FirstAccount, Option<ChosenPassword>)>,
+    blocklists: Vec<Blocklist>,
+    secrets: Vec<secrets::Secret>,
+    new_backup_key: Option<PathBuf>,
+    new_backup_dir: Option<PathBuf>,
+}
+
+impl PlannedConfiguration {
+    fn kept(path: &Path, config: Config) -> Self {
+        let certificate = CertificateSource::of(path, &config);
+        PlannedConfiguration::new(config, String::new(), FileChange::Kept, certificate)
+    }
+
+    fn new(config: Config, text: String, file: FileChange, certificate: CertificateSource) -> Self {
+        PlannedConfiguration {
+            config,
+            text,
+            file,
+            certificate,
+            account: None,
+            blocklists: Vec::new(),
+            secrets: Vec::new(),
+            new_backup_key: None,
+            new_backup_dir: None,
+        }
+    }
 }
 
 struct Setup<'a> {
@@ -225,6 +272,9 @@ impl Setup<'_> {
             }
             _ => self.begin()?,
         };
+        for terms in blocklists::terms(&planned.blocklists) {
+            self.say(&format!("Use the blocklist {terms}"));
+        }
         let wanted = self.wanted(&planned);
         let (steps, machine) = self.decide(&wanted)?;
         if self.arguments.dry_run {
@@ -233,6 +283,8 @@ impl Setup<'_> {
         }
         let means = StepContext {
             text: &planned.text,
+            new_backup_key: planned.new_backup_key.as_deref(),
+            secrets: &planned.secrets,
             program: &self.program,
             token: self.token.as_ref(),
             starter: machine.starter,
@@ -242,7 +294,9 @@ impl Setup<'_> {
             self.say(&step.to_string());
             temporary = steps::carry_out(step, &wanted, &means)?.or(temporary);
         }
+        self.check_backup_dir(&planned);
         let mut report = SetupReport {
+            backup_key: Some(self.backup_key_file()).filter(|file| file.exists()),
             host_name: planned.config.hostname.to_string(),
             config: self.path.clone(),
             runs: machine.runs || machine.starter == ServerStarter::Systemd,
@@ -260,6 +314,8 @@ impl Setup<'_> {
                 self.reload(&client, machine.starter)?;
             }
             if self.token.is_none() {
+                let filter = self.add_site_settings(&client, &planned, machine.starter)?.filter;
+                report.lacks_blocklists = filter.enabled && filter.list.is_empty();
                 self.add_mail(&client, planned.account, &planned.config, &mut report)?;
             }
         }
@@ -279,6 +335,19 @@ impl Setup<'_> {
                 "cannot change {} ({error}); set `create = false` in [store] by hand, so that the \
                  server does not start empty if its disk is not mounted",
                 self.path.display()
+            ));
+        }
+    }
+
+    /// Warns of a new repository to which the server probably cannot write.
+    fn check_backup_dir(&self, planned: &PlannedConfiguration) {
+        if let (Some(path), Some(user)) = (&planned.new_backup_dir, &planned.config.user)
+            && UnixIdentity::owner(path).is_none_or(|owner| owner.name() != user)
+        {
+            self.output.warn(&format!(
+                "{} is missing or does not belong to the user {user}, so backups may fail; mount \
+                 it, give that user the same UID on all nodes, and restart the server",
+                path.display()
             ));
         }
     }
@@ -303,7 +372,12 @@ impl Setup<'_> {
     }
 
     fn wanted<'b>(&'b self, planned: &'b PlannedConfiguration) -> SetupGoal<'b> {
+        let secrets = planned.secrets.iter().map(|it| SetupStep::WriteSecret(it.path.clone()));
         SetupGoal {
+            preparations: secrets
+                .chain(planned.new_backup_dir.clone().map(SetupStep::PermitBackupDir))
+                .chain(planned.new_backup_key.clone().map(SetupStep::MakeBackupKey))
+                .collect(),
             path: &self.path,
             config: &planned.config,
             file: planned.file,
@@ -391,13 +465,7 @@ impl Setup<'_> {
                  or use --overwrite to replace the file"
             )));
         }
-        let mut planned = PlannedConfiguration {
-            certificate: CertificateSource::of(&self.path, &config),
-            config,
-            text: String::new(),
-            file: FileChange::Kept,
-            account: None,
-        };
+        let mut planned = PlannedConfiguration::kept(&self.path, config.clone());
         let is_of_cluster = arguments.cluster || self.token.is_some();
         if is_of_cluster && planned.config.cluster.listen.is_empty() {
             let unread = |error| CliError::Refused(format!("cannot read {path}: {error}"));
@@ -414,12 +482,12 @@ impl Setup<'_> {
         if let Some(ConsoleAddress(Some(address))) = &arguments.console
             && planned.config.admin.listen_tls.is_empty()
         {
-            // The plan checks no ports of a running server, which would then fail to restart.
-            plan::check_ports(ports::closed_port("console", address).as_slice())
-                .map_err(|refusal| CliError::Refused(refusal.to_string()))?;
             self.add_console(&mut planned, address)?;
         }
-        self.add_blocklists(&mut planned, &arguments.blocklist)?;
+        self.add_options(&mut planned, false)?;
+        // The plan checks no ports of a running server, which would then fail to restart.
+        plan::check_ports(&ports::closed_among_new(&planned.config, &config))
+            .map_err(|refusal| CliError::Refused(refusal.to_string()))?;
         if self.token.is_none() && (arguments.account.is_some() || arguments.domain.is_some()) {
             planned.account = Some(self.first_account(&planned.config.hostname)?);
         }
@@ -451,23 +519,35 @@ impl Setup<'_> {
             None => None,
         };
         if let Some(address) = console {
-            // A joining node has the cluster's choice.
-            if self.token.is_none() {
-                planned.text = console::without_self_enrolment(&planned.text);
-            }
             self.add_console(&mut planned, &address)?;
         }
         self.check_variables(&planned.config)?;
         if let Some(token) = &self.token {
-            self.add_shared_settings(&mut planned, token)?;
+            self.add_shared_settings(&mut planned, token, has_prompted)?;
         }
-        // A joining node has the cluster's blocklists.
-        let chosen = match self.arguments.blocklist.as_slice() {
-            [] if has_prompted && self.token.is_none() => blocklists::offer(),
+        // A joining node has the cluster's choices.
+        self.add_options(&mut planned, has_prompted && self.token.is_none())?;
+        Ok(planned)
+    }
+
+    /// Adds what the options or the answers ask for. New questions go last, for scripts' sake.
+    fn add_options(
+        &self,
+        planned: &mut PlannedConfiguration,
+        may_offer: bool,
+    ) -> Result<(), CliError> {
+        planned.blocklists = match self.arguments.blocklist.as_slice() {
+            [] if may_offer => blocklists::offer(),
             chosen => chosen.to_vec(),
         };
-        self.add_blocklists(&mut planned, &chosen)?;
-        Ok(planned)
+        // A joining node's own choice is not the site's.
+        let tables = blocklists::missing_tables(&planned.blocklists, &planned.config);
+        if self.token.is_some() && !tables.is_empty() {
+            self.amend(planned, "[[filter.list]]", |text| format!("{text}{tables}"))?;
+        }
+        self.add_acme(planned, may_offer)?;
+        self.add_webmail(planned, may_offer)?;
+        self.add_backup(planned, may_offer)
     }
 
     /// Adds the cluster's settings to a new configuration.
@@ -475,11 +555,12 @@ impl Setup<'_> {
         &self,
         planned: &mut PlannedConfiguration,
         token: &JoinToken,
+        has_prompted: bool,
     ) -> Result<(), CliError> {
         let identity = mailrook_cluster::Node::read_identity(&planned.config.store_dir());
         let will_join = !self.arguments.dry_run && matches!(identity, Ok(None));
         let shared = match self.runtime.block_on(fetch_shared_settings(token)) {
-            Ok(text) => toml::from_str(&text).map_err(|error| error.to_string()),
+            Ok(text) => toml::from_str::<SharedSettings>(&text).map_err(|error| error.to_string()),
             // The join would fail too, and the next run would keep a file without the settings.
             Err(SharedSettingsError::Failed(cause)) if will_join => {
                 return Err(CliError::Refused(format!("cannot join: {cause}")));
@@ -487,7 +568,20 @@ impl Setup<'_> {
             Err(error) => Err(error.to_string()),
         };
         let warnings = match shared {
-            Ok(shared) => shared_settings::add(&mut planned.text, &self.path, shared),
+            Ok(shared) => {
+                for (key, file) in &shared.files {
+                    self.require_secret(planned, key, &self.path.with_file_name("").join(file))?;
+                }
+                let mut missing = Vec::new();
+                for (name, value) in &shared.tables {
+                    for (key, file) in shared_settings::files(name, value) {
+                        if !self.plan_secret(planned, &key, &file, has_prompted)? {
+                            missing.push(file);
+                        }
+                    }
+                }
+                shared_settings::add(&mut planned.text, &self.path, shared, &missing)
+            }
             Err(cause) => vec![format!(
                 "cannot fetch the cluster's settings ({cause}); copy them from a member by hand"
             )],
@@ -497,6 +591,7 @@ impl Setup<'_> {
         }
         planned.config = configuration::parse(&planned.text, &self.path)
             .map_err(|error| CliError::Refused(error.to_string()))?;
+        planned.new_backup_dir = backup::directory(&planned.config).map(Path::to_owned);
         Ok(())
     }
 
@@ -506,50 +601,28 @@ impl Setup<'_> {
         planned: &mut PlannedConfiguration,
         address: &ListenAddress,
     ) -> Result<(), CliError> {
-        let path = self.path.display();
-        self.load_for_amendment(planned)?;
-        planned.text = console::enabled_in(&planned.text, address);
-        planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
-            CliError::Refused(format!(
-                "cannot add the console to {path} ({error}); choose another address with \
-                 --console, or set `listen_tls` in [admin] by hand"
-            ))
-        })?;
-        Ok(())
+        self.amend(planned, "admin.listen_tls", |text| console::enabled_in(text, address))
     }
 
-    /// Adds the chosen blocklists that the configuration lacks.
-    fn add_blocklists(
+    /// Adds the setting or table `name` to the planned text, even if the file was to be kept.
+    fn amend(
         &self,
         planned: &mut PlannedConfiguration,
-        chosen: &[Blocklist],
+        name: &str,
+        change: impl FnOnce(&str) -> String,
     ) -> Result<(), CliError> {
-        let tables = blocklists::missing_tables(chosen, &planned.config);
-        if tables.is_empty() {
-            return Ok(());
-        }
-        self.load_for_amendment(planned)?;
-        planned.text += &tables;
-        planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
-            CliError::Refused(format!(
-                "cannot add the blocklists to {} ({error}); add them to `filter.list` by hand",
-                self.path.display()
-            ))
-        })?;
-        for terms in blocklists::terms(chosen) {
-            self.say(&format!("Use the blocklist {terms}"));
-        }
-        Ok(())
-    }
-
-    /// Reads the text of a file that was to be kept.
-    fn load_for_amendment(&self, planned: &mut PlannedConfiguration) -> Result<(), CliError> {
         let path = self.path.display();
         if planned.file == FileChange::Kept {
             planned.text = std::fs::read_to_string(&self.path)
                 .map_err(|error| CliError::Refused(format!("cannot read {path}: {error}")))?;
             planned.file = FileChange::Amended;
         }
+        planned.text = change(&planned.text);
+        planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
+            CliError::Refused(format!(
+                "cannot add {name} to {path} ({error}); choose another value, or set it by hand"
+            ))
+        })?;
         Ok(())
     }
 
@@ -574,32 +647,11 @@ impl Setup<'_> {
             dns_servers: &arguments.dns_server,
             cluster_listen: cluster_listen.as_deref(),
         };
-        let parse = |text: &str| {
-            configuration::parse(text, &self.path)
-                .map_err(|error| CliError::Usage(error.to_string()))
-        };
-        let mut text = settings.text();
-        // A joining node has the cluster's choice.
-        if self.token.is_none() {
-            text = configuration::without_trusted_networks(&text);
-            // A site that only gets a new file keeps its search results, unless it had chosen.
-            let identity = mailrook_cluster::Node::read_identity(&parse(&text)?.store_dir());
-            let had_chosen = Config::load(&self.path).is_ok_and(|old| old.imap.search_visible_text);
-            if had_chosen || !matches!(identity, Ok(Some(_))) {
-                text = configuration::with_visible_text_search(&text);
-            }
-        }
-        let config = parse(&text)?;
-        Ok(PlannedConfiguration {
-            config,
-            text,
-            file: match arguments.overwrite {
-                true => FileChange::Replaced,
-                false => FileChange::Made,
-            },
-            certificate,
-            account: None,
-        })
+        let text = settings.text();
+        let config = configuration::parse(&text, &self.path)
+            .map_err(|error| CliError::Usage(error.to_string()))?;
+        let file = if arguments.overwrite { FileChange::Replaced } else { FileChange::Made };
+        Ok(PlannedConfiguration::new(config, text, file, certificate))
     }
 
     fn data_dir_argument(&self) -> Result<Option<PathBuf>, CliError> {
@@ -840,6 +892,13 @@ fn differing_option(arguments: &SetupArgs, config: &Config, is_root: bool) -> Op
             !arguments.blocklist.contains(&Blocklist::None) || config.filter.list.is_empty(),
         ),
         ("--console", arguments.console.iter().all(|console| console.fits(config))),
+        ("--acme", arguments.acme.iter().all(|ca| web::ca_fits(ca, config))),
+        (
+            "--webmail",
+            config.listen.https.is_empty()
+                || ServiceAddress::are_in(arguments.webmail.as_slice(), &config.listen),
+        ),
+        ("--backup", arguments.backups.fit(config)),
         ("--listen", ServiceAddress::are_in(&arguments.listen, &config.listen)),
         (
             "--node-address",

@@ -30,6 +30,8 @@ pub struct SetupGoal<'a> {
     pub certificate: CertificateSource,
     /// Cluster membership of the server.
     pub membership: Membership,
+    /// Steps that provide what the new settings need.
+    pub preparations: Vec<SetupStep>,
 }
 
 impl SetupGoal<'_> {
@@ -77,6 +79,12 @@ pub enum SetupStep {
     MakeCertificate,
     /// Copies certbot's certificate from this directory.
     TakeCertificate(PathBuf),
+    /// Creates the key of the backups in this file.
+    MakeBackupKey(PathBuf),
+    /// Lets the service write to this backup repository.
+    PermitBackupDir(PathBuf),
+    /// Writes a secret, or another file that a setting names.
+    WriteSecret(PathBuf),
     /// Writes the configuration.
     WriteConfiguration(PathBuf),
     /// Creates a cluster with this machine as its first node.
@@ -106,12 +114,15 @@ impl Display for SetupStep {
                     lineage.display()
                 )
             }
-            SetupStep::WriteConfiguration(path) => write!(f, "Write {}", path.display()),
+            SetupStep::MakeBackupKey(path) => write!(f, "Create the backup key {}", path.display()),
+            SetupStep::WriteSecret(path) | SetupStep::WriteConfiguration(path) => {
+                write!(f, "Write {}", path.display())
+            }
             SetupStep::FoundCluster => {
                 f.write_str("Create a cluster with this machine as its first node")
             }
             SetupStep::Join => f.write_str("Join the cluster"),
-            SetupStep::PermitDataDir(path) => {
+            SetupStep::PermitDataDir(path) | SetupStep::PermitBackupDir(path) => {
                 write!(f, "Allow the service to write to {}", path.display())
             }
             SetupStep::StartService { restart: false } => {
@@ -171,7 +182,7 @@ impl Display for TakenPorts {
 /// Option that sets the address of a service.
 fn listen_option(service: &str) -> String {
     match service {
-        "console" => "--console".to_owned(),
+        "console" | "acme" => format!("--{service}"),
         _ => format!("--listen {service}"),
     }
 }
@@ -186,6 +197,7 @@ pub fn decide(
 ) -> Result<Vec<SetupStep>, SetupRefusal> {
     check_permission(wanted, machine)?;
     check_data(wanted, machine)?;
+    check_backup_dir(wanted, machine)?;
     if !machine.runs {
         check_ports(&machine.closed_ports)?;
     }
@@ -206,6 +218,7 @@ pub fn decide(
         CertificateSource::Missing => steps.push(SetupStep::MakeCertificate),
         CertificateSource::Own | CertificateSource::Configured => {}
     }
+    steps.extend(wanted.preparations.iter().cloned());
     if wanted.file != FileChange::Kept {
         steps.push(SetupStep::WriteConfiguration(wanted.path.to_owned()));
     }
@@ -336,6 +349,21 @@ fn check_data(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), Setu
     }
 }
 
+fn check_backup_dir(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), SetupRefusal> {
+    // The unit's `ProtectHome` and `PrivateTmp`.
+    const HIDDEN: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
+    for step in &wanted.preparations {
+        if let (SetupStep::PermitBackupDir(path), ServerStarter::Systemd) = (step, machine.starter)
+            && let Some(hidden) = HIDDEN.iter().find(|hidden| path.starts_with(hidden))
+        {
+            return Err(SetupRefusal::Other(format!(
+                "systemd hides {hidden} from the server; back up to a directory such as /mnt/backup"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Refuses ports that cannot be opened.
 pub fn check_ports(closed: &[ClosedPort]) -> Result<(), SetupRefusal> {
     // Mailrook's own service holds the ports while it starts or waits for another node.
@@ -392,6 +420,7 @@ mod tests {
             file: FileChange::Made,
             certificate: CertificateSource::Missing,
             membership: Membership::AsConfigured,
+            preparations: Vec::new(),
         }
     }
 
@@ -606,6 +635,10 @@ mod tests {
         let starting =
             MachineFacts { closed_ports: vec![taken(25, "smtp", "mailrook")], ..machine() };
         assert!(decide(&wanted, &starting).is_ok());
+
+        let preparations = vec![SetupStep::PermitBackupDir("/tmp/backup".into())];
+        let hidden = SetupGoal { preparations, ..wanted.clone() };
+        assert!(refusal(&hidden, &machine()).contains("hides /tmp"));
 
         let full = MachineFacts {
             disk: DiskSpace { free_bytes: 5_000_000, needed_bytes: 600_000_000 },

@@ -41,15 +41,22 @@ pub struct PortOwner {
 
 /// Test-binds the ports without which the server would not start, and returns those that fail.
 pub fn closed(config: &Config) -> Vec<ClosedPort> {
+    required(config).filter_map(|(service, address)| closed_port(service, address)).collect()
+}
+
+/// Like [`closed`], but leaves out the ports that a server with `before` may hold.
+pub fn closed_among_new(config: &Config, before: &Config) -> Vec<ClosedPort> {
+    let new = required(config).filter(|new| required(before).all(|old| old != *new));
+    new.filter_map(|(service, address)| closed_port(service, address)).collect()
+}
+
+fn required(config: &Config) -> impl Iterator<Item = (&'static str, &ListenAddress)> {
     let services = config.listen.services().into_iter();
     let cluster = ("cluster", &config.cluster.listen);
-    let wanted = services
+    services
         .chain([cluster, ("console", &config.admin.listen_tls)])
-        .flat_map(|(service, addresses)| addresses.iter().map(move |address| (service, address)));
-    wanted
+        .flat_map(|(service, addresses)| addresses.iter().map(move |address| (service, address)))
         .filter(|(service, address)| !ListenConfig::is_optional(service, address))
-        .filter_map(|(service, address)| closed_port(service, address))
-        .collect()
 }
 
 /// Test-binds one address; `None` if it can be opened.

@@ -73,19 +73,14 @@ fn ask_at<T>(
 
 /// Asks for a new password, twice; `None` if one should be generated.
 pub fn new_password(account: &Address) -> Result<Option<Zeroizing<String>>, CliError> {
-    let hidden = |question: String| {
-        let typed = rpassword::prompt_password(question);
-        let unread = |error| CliError::Refused(format!("cannot read the password: {error}"));
-        typed.map(Zeroizing::new).map_err(unread)
-    };
     for _ in 0..ATTEMPTS_MAX {
-        let first = hidden(format!("Password for {account} (press Enter to generate one): "))?;
+        let first = hidden(&format!("Password for {account} (press Enter to generate one): "))?;
         if first.is_empty() {
             return Ok(None);
         }
         let why = match answers::password(&first, account) {
             Err(wrong) => wrong.why,
-            Ok(()) if hidden("Repeat the password: ".to_owned())? == first => {
+            Ok(()) if hidden("Repeat the password: ")? == first => {
                 return Ok(Some(first));
             }
             Ok(()) => "the passwords do not match; try again".to_owned(),
@@ -95,12 +90,19 @@ pub fn new_password(account: &Address) -> Result<Option<Zeroizing<String>>, CliE
     Err(CliError::Refused("no password was chosen".to_owned()))
 }
 
+/// Asks without showing what is typed.
+pub fn hidden(question: &str) -> Result<Zeroizing<String>, CliError> {
+    let unread = |error| CliError::Refused(format!("cannot read the password: {error}"));
+    rpassword::prompt_password(question).map(Zeroizing::new).map_err(unread)
+}
+
 /// Asks a yes/no question that defaults to no.
 pub fn agrees(question: &str) -> bool {
     ask(question, Some("no".to_owned()), |text| Ok(is_yes(text))).unwrap_or(false)
 }
 
-fn is_yes(answer: &str) -> bool {
+/// True for a positive answer.
+pub fn is_yes(answer: &str) -> bool {
     matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
@@ -110,8 +112,23 @@ pub fn accepts_offer(question: &str) -> bool {
     is_yes(&answer_to_offer(question))
 }
 
-/// Like [`accepts_offer`], but returns the answer, which is empty if none arrives.
-pub fn answer_to_offer(question: &str) -> String {
+/// Like [`accepts_offer`], but for a value. An error of `parse` becomes the next prompt.
+pub fn offer<T>(question: &str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
+    let mut question = question.to_owned();
+    loop {
+        let answer = answer_to_offer(&question);
+        if matches!(answer.trim().to_lowercase().as_str(), "" | "n" | "no") {
+            return None;
+        }
+        match parse(answer.trim()) {
+            Ok(value) => return Some(value),
+            Err(why) => question = why,
+        }
+    }
+}
+
+/// Returns the answer, which is empty if none arrives.
+fn answer_to_offer(question: &str) -> String {
     let _ = write!(io::stderr(), "{question} [no]: ");
     if !wait_for_input(&io::stdin(), OFFER_TIMEOUT) {
         let _ = writeln!(io::stderr(), "no (timed out)");

@@ -13,7 +13,7 @@ use mailrook_config::{self, Config, DEFAULT_PATH};
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
-use super::{blocklists, certificate::for_shell, console};
+use super::{backup, blocklists, certificate::for_shell, console, web};
 
 /// `mailrook doctor` checks to omit from the report, which already lists these records as still to
 /// be published.
@@ -32,6 +32,12 @@ pub struct SetupReport {
     /// URL of the admin console, if it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console: Option<String>,
+    /// File with the secret key of the backups, if it is still on this machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_key: Option<PathBuf>,
+    /// True if the site is known to use no DNS blocklist.
+    #[serde(skip)]
+    pub lacks_blocklists: bool,
     /// First mail domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub domain: Option<Domain>,
@@ -93,7 +99,10 @@ impl SetupReport {
         if let Some(account) = &self.account {
             text += &self.trial(account, config);
         }
-        text += &blocklists::instructions(config, &self.program());
+        if self.lacks_blocklists {
+            text += &blocklists::instructions(&self.program());
+        }
+        text += &web::instructions(config, &self.program());
         text += &console::instructions(config, &self.program(), self.account.as_ref());
         if let (Some(domain), false) = (&self.domain, self.records.is_empty()) {
             let _ = write!(
@@ -104,6 +113,7 @@ impl SetupReport {
             );
         }
         text + &self.left()
+            + &backup::instructions(config, &self.program(), self.backup_key.as_deref())
     }
 
     /// Formats the mail client settings.
@@ -135,10 +145,11 @@ impl SetupReport {
         format!(
             "\nThe certificate is self-signed, so mail clients will ask whether to trust it. \
              Accept it if the SHA-256 fingerprint is:\n  {}\nFor programs that need a CA file, \
-             use {}.\nTo get a certificate from Let's Encrypt, add this to the configuration (it \
-             accepts their terms) and restart the server:\n  [acme]\n  accept_terms = true\n",
+             use {}.\nTo get a certificate from Let's Encrypt, under their \
+             terms:\n  {} setup --acme\n",
             own.sha256,
-            own.ca.display()
+            own.ca.display(),
+            self.program()
         )
     }
 
@@ -147,8 +158,10 @@ impl SetupReport {
         let connection = |service: &str, scheme: &str, usual_port: u16| {
             let (address, port) = place(config, service)?;
             let (trust, host) = match &self.self_signed {
-                Some(own) => (format!("--cacert {}", for_shell(&own.ca)), &address),
-                None => {
+                Some(own) if config.acme.is_none() => {
+                    (format!("--cacert {}", for_shell(&own.ca)), &address)
+                }
+                _ => {
                     let host = &self.host_name;
                     (format!("--resolve {host}:{port}:{}", numeric(&address)), host)
                 }
@@ -264,7 +277,7 @@ mod tests {
             "  reading   mail.example.org, port 993 (IMAP, TLS)\n",
             "  sending   mail.example.org, port 465 (SMTP, TLS)\n",
             "fingerprint is:\n  AB:CD\n",
-            "  [acme]\n  accept_terms = true\n",
+            "  mailrook setup --acme\n",
             "  mailrook serve\n",
             "'smtps://localhost' --mail-from alice@example.org",
             "curl --cacert /etc/mailrook/tls/ca.pem --user alice@example.org 'imaps://localhost/INBOX;MAILINDEX=1'",
@@ -274,7 +287,7 @@ mod tests {
         assert!(!text.contains("password  "), "{text}");
 
         let text = first.text(&config("[acme]\naccept_terms = true\n"));
-        assert!(!text.contains("accept_terms"), "{text}");
+        assert!(!text.contains("--acme") && !text.contains("--cacert"), "{text}");
     }
 
     #[test]
@@ -298,7 +311,7 @@ mod tests {
         let text = SetupReport { findings, ..report() }.text(&config(""));
         assert!(text.contains("No PTR. (ptr)") && !text.contains("No MX."), "{text}");
         let text = report().text(&config(""));
-        assert!(text.ends_with("It found no other problems.\n"), "{text}");
+        assert!(text.contains("It found no other problems.\n"), "{text}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Adds a member's shared settings to the new configuration of a joining node.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mailrook_config::{Config, SharedSettings};
 use toml::{Table, Value};
@@ -8,8 +8,14 @@ use toml::{Table, Value};
 use super::{configuration, ports};
 
 /// Appends the settings to `text`, and returns a warning for each one that needs the administrator.
-/// A table with which the server would not start is commented out.
-pub fn add(text: &mut String, path: &Path, mut shared: SharedSettings) -> Vec<String> {
+/// A table with which the server would not start is commented out, as is one that needs a `missing`
+/// file.
+pub fn add(
+    text: &mut String,
+    path: &Path,
+    mut shared: SharedSettings,
+    missing: &[PathBuf],
+) -> Vec<String> {
     let by_hand = |name: &String| {
         format!("{name} was not copied, as it may be secret or specific to a node; set it by hand")
     };
@@ -36,7 +42,10 @@ pub fn add(text: &mut String, path: &Path, mut shared: SharedSettings) -> Vec<St
         Some(why) => warnings.push(format!("listen.https was not copied: {why}")),
     }
     for (name, value) in shared.tables {
-        let missing = missing_file(&name, &value);
+        let mut needed = files(&name, &value).into_iter();
+        let missing = needed.find(|(_, file)| missing.contains(file));
+        let missing =
+            missing.map(|(_, file)| format!("{} must be copied from a member", file.display()));
         let table = Table::from_iter([(name.clone(), value)]).to_string();
         let mut amended = format!("{text}\n# Copied from the cluster.\n{table}");
         if name == "acme" {
@@ -57,15 +66,15 @@ pub fn add(text: &mut String, path: &Path, mut shared: SharedSettings) -> Vec<St
     warnings
 }
 
-/// Describes the first file that a setting names and this machine lacks.
-fn missing_file(key: &str, value: &Value) -> Option<String> {
+/// Returns the files that a setting names, each after its key.
+pub fn files(name: &str, value: &Value) -> Vec<(String, PathBuf)> {
     match value {
-        Value::Table(table) => table.iter().find_map(|(key, value)| missing_file(key, value)),
-        Value::Array(rows) => rows.iter().find_map(|row| missing_file(key, row)),
-        Value::String(file) if key.ends_with("_file") && !Path::new(file).exists() => {
-            Some(format!("{file} must be copied from a member"))
+        Value::Table(table) => {
+            table.iter().flat_map(|(key, value)| files(&format!("{name}.{key}"), value)).collect()
         }
-        _ => None,
+        Value::Array(rows) => rows.iter().flat_map(|row| files(name, row)).collect(),
+        Value::String(file) if name.ends_with("_file") => vec![(name.to_owned(), file.into())],
+        _ => Vec::new(),
     }
 }
 
@@ -101,7 +110,8 @@ mod tests {
             "hostname = 'm.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n".to_owned();
         text += "[listen]\nhttps = []\n";
         let path = Path::new("/m.toml");
-        let warnings = add(&mut text, path, toml::from_str(shared).unwrap());
+        let missing = ["/nonexistent/password".into()];
+        let warnings = add(&mut text, path, toml::from_str(shared).unwrap(), &missing);
         let config = Config::parse(&text, path).unwrap();
         assert_eq!(config.smtp.recipients_max, 500);
         assert!(config.outgoing.route.is_empty() && config.listen.https.is_empty());

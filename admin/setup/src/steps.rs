@@ -8,26 +8,37 @@ use std::{
     process::Command,
 };
 
-use mailrook_admin_cli::CliError;
-use mailrook_privileges::{self as privileges, UnixIdentity, make_data_dir, make_open_folder};
+use mailrook_admin_cli::{CliError, backup_public_key};
+use mailrook_privileges::{
+    self as privileges, UnixIdentity, make_data_dir, make_open_folder, write_secret,
+};
 use mailrook_transport::JoinToken;
 
 use super::{
+    backup,
     certificate::{self, CertificateSource},
     configuration::{self, without_store_creation},
     files::free_name,
     machine::{self, ServerStarter, USER},
     plan::{FileChange, SetupGoal, SetupStep},
+    secrets::Secret,
     temporary_server::{self, TemporaryServer},
 };
 
 /// Drop-in that lets the unit use a non-default data directory; see the comments in the unit.
 const DROP_IN: &str = "/etc/systemd/system/mailrook.service.d/data-dir.conf";
 
+/// Drop-in that lets the unit write backups to a directory.
+const BACKUP_DROP_IN: &str = "/etc/systemd/system/mailrook.service.d/backup-dir.conf";
+
 /// Inputs that the setup steps need in addition to the [`SetupGoal`].
 pub struct StepContext<'a> {
     /// Text of the configuration, if it is to be written.
     pub text: &'a str,
+    /// Key file whose public key the text still lacks.
+    pub new_backup_key: Option<&'a Path>,
+    /// Files to create.
+    pub secrets: &'a [Secret],
     /// Path of this program.
     pub program: &'a Path,
     /// Token with which this machine joins a cluster.
@@ -57,6 +68,26 @@ pub fn carry_out(
             certificate::take_certbots(lineage, wanted.path, means.program, owner.as_ref())
                 .map_err(failed("copy the certificate to", &folder))?;
         }
+        SetupStep::MakeBackupKey(path) => backup::make_key(means.program, path)?,
+        SetupStep::PermitBackupDir(path) => {
+            // A joining node must find the cluster's share, not a new local directory.
+            if means.token.is_none() {
+                let owner = owner(wanted, means.starter)?;
+                make_data_dir(path, owner.as_ref()).map_err(failed("make", path))?;
+            }
+            if means.starter == ServerStarter::Systemd {
+                let drop_in = Path::new(BACKUP_DROP_IN);
+                write_drop_in(drop_in, &backup_drop_in(path)).map_err(failed("write", drop_in))?;
+            }
+        }
+        SetupStep::WriteSecret(path) => {
+            let owner = owner(wanted, means.starter)?;
+            for Secret { content, .. } in means.secrets.iter().filter(|it| it.path == *path) {
+                let folder = path.parent().map_or(Ok(()), make_open_folder);
+                (folder.and_then(|()| write_secret(path, content, owner.as_ref())))
+                    .map_err(failed("write", path))?;
+            }
+        }
         SetupStep::WriteConfiguration(path) => {
             match wanted.certificate {
                 // An interrupted setup may not have made the key readable by the server's user.
@@ -71,7 +102,12 @@ pub fn carry_out(
                 }
                 _ => {}
             }
-            write(path, means.text, wanted.file).map_err(failed("write", path))?;
+            let mut text = means.text.to_owned();
+            if let Some(file) = means.new_backup_key {
+                let key = backup_public_key(&file.to_string_lossy())?;
+                text = text.replace(backup::PLANNED_KEY, &key);
+            }
+            write(path, &text, wanted.file).map_err(failed("write", path))?;
         }
         SetupStep::FoundCluster => {
             temporary_server::run(mailrook(wanted, means).args(["cluster", "init"]))?
@@ -171,7 +207,7 @@ fn join(wanted: &SetupGoal<'_>, means: &StepContext<'_>) -> Result<(), CliError>
 }
 
 /// Writes the configuration atomically.
-fn write(path: &Path, text: &str, change: FileChange) -> io::Result<()> {
+pub fn write(path: &Path, text: &str, change: FileChange) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     make_open_folder(folder)?;
     let mut file = tempfile::NamedTempFile::new_in(folder)?;
@@ -198,12 +234,43 @@ fn write(path: &Path, text: &str, change: FileChange) -> io::Result<()> {
 }
 
 fn permit(data_dir: &Path, drop_in: &Path) -> io::Result<()> {
-    // systemd expands "%", and ends an unquoted path at a space.
-    let path = format!("\"{}\"", data_dir.display().to_string().replace('%', "%%"));
+    let path = unit_word(&data_dir.to_string_lossy());
     let text = format!(
         "# Written by `mailrook setup`: wait for the data directory to be mounted, and allow \
          writes to it.\n[Unit]\nRequiresMountsFor={path}\n[Service]\nReadWritePaths={path}\n"
     );
+    write_drop_in(drop_in, &text)
+}
+
+/// Unlike `RequiresMountsFor`, this lets the server start if the mount fails.
+fn backup_drop_in(repository: &Path) -> String {
+    let folders = repository.ancestors().filter(|folder| folder.parent().is_some());
+    format!(
+        "# Written by `mailrook setup`: wait for the backup directory to be mounted, and allow \
+         writes to it.\n[Unit]\nAfter={}\n[Service]\nReadWritePaths={}\n",
+        Vec::from_iter(folders.map(mount_unit)).join(" "),
+        unit_word(&format!("-{}", repository.display()))
+    )
+}
+
+/// Name of the unit of a mount point: see "String escaping" in systemd.unit(5).
+fn mount_unit(folder: &Path) -> String {
+    let escape = |(at, byte): (usize, u8)| match byte {
+        b'/' => "-".to_owned(),
+        b'.' if at > 0 => ".".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).into(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    let path = folder.to_string_lossy();
+    String::from_iter(path.trim_matches('/').bytes().enumerate().map(escape)) + ".mount"
+}
+
+/// systemd expands "%", and ends an unquoted path at a space.
+fn unit_word(text: &str) -> String {
+    format!("\"{}\"", text.replace('%', "%%"))
+}
+
+fn write_drop_in(drop_in: &Path, text: &str) -> io::Result<()> {
     fs::create_dir_all(drop_in.parent().unwrap_or(Path::new("/")))?;
     fs::write(drop_in, text)
 }
@@ -249,5 +316,9 @@ mod tests {
         permit(Path::new("/srv/mail 100%"), &drop_in).unwrap();
         let text = fs::read_to_string(&drop_in).unwrap();
         assert!(text.contains("\nReadWritePaths=\"/srv/mail 100%%\"\n"), "{text}");
+        let text = backup_drop_in(Path::new("/mnt/my-nas/"));
+        let lines =
+            "After=mnt-my\\x2dnas.mount mnt.mount\n[Service]\nReadWritePaths=\"-/mnt/my-nas/\"";
+        assert!(text.contains(lines), "{text}");
     }
 }

@@ -209,20 +209,35 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
     let amended = fs::read_to_string(machine.config()).unwrap();
     assert!(amended.starts_with(&written) && amended.contains(&address));
 
-    // A new site searches visible text. An existing one keeps its choice in a new file.
-    let setting = "search_visible_text = true";
-    assert!(written.contains(setting), "{written}");
-    for old in [amended.replace(setting, ""), amended.clone()] {
-        fs::write(machine.config(), &old).unwrap();
-        let mut again = machine.setup(&["--host-name", "mail.example.test", "--account", ALICE]);
-        again.args(["--overwrite", "--dry-run"]);
-        let (code, printed, said) = typed(again, "");
-        assert_eq!((code, printed.contains(setting)), (0, old.contains(setting)), "{said}");
+    // So are backups, and a second run keeps their key.
+    let repository = machine.folder.path().join("backup");
+    let backup =
+        |to: &Path| typed(machine.command(&["setup", "--backup", to.to_str().unwrap()]), "");
+    let key = machine.folder.path().join("etc/backup.key");
+    for is_first in [true, false] {
+        let (code, printed, said) = backup(&repository);
+        assert!(code == 0 && printed.contains("NOTHING CAN BE RESTORED"), "{said}");
+        assert_eq!(printed.contains("Create the backup key"), is_first);
     }
+    assert!(backup(Path::new("/other")).2.contains("conflicts with --backup"));
+    let config = mailrook_config::Config::load(&machine.config()).unwrap();
+    assert!(fs::read_to_string(&key).unwrap().contains(&config.backup.recipients[0]));
+    assert_eq!((mode(&key), mode(&repository)), (0o600, 0o700));
+
+    // Site settings go to the directory, beside those that it has.
+    let server = machine.serve();
+    for list in ["spamcop", "spamhaus", "spamcop"] {
+        machine.admin(&["setup", "--blocklist", list]);
+    }
+    let shown = typed(machine.command(&["config", "show"]), "").1;
+    assert_eq!(shown.matches("[[filter.list]]").count(), 3, "{shown}");
+    assert!(shown.contains("search_visible_text = true"), "{shown}");
+    let text = fs::read_to_string(machine.config()).unwrap();
+    assert!(!text.contains("filter") && !text.contains("[imap]"), "{text}");
+    drop(server);
 
     // Without its disk, neither the server nor setup creates another store.
-    let config = mailrook_config::Config::load(&machine.config()).unwrap();
-    assert!(!config.store.create && config.filter.trusted.is_empty(), "{amended}");
+    assert!(!config.store.create, "{amended}");
     fs::rename(&config.data_dir, machine.folder.path().join("unmounted")).unwrap();
     let node_address = format!("127.0.0.1:{}", machine.port("cluster"));
     let convert = ["setup", "--cluster", "--node-address", node_address.as_str()];
@@ -285,12 +300,21 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
         Ok(())
     })
     .unwrap();
-    let join = || {
+    // The path is relative, so each machine has its own file.
+    let secret = first.config().with_file_name("relay-password");
+    fs::write(&secret, "hunter2").unwrap();
+    let route = "[{ domain = 'a.test', host = 'relay.test', user = 'u', password_file = 'relay-password' }]";
+    first.admin(&["config", "set", "outgoing.route", route, "--yes"]);
+    let join_with = |more: &[&str]| {
         let own = ["--host-name", "mail2.example.test", "--join", "-", "--node-address"];
         let mut command = second.setup(&own);
-        command.arg(address(&second));
+        command.arg(address(&second)).args(more);
         typed(command, &token)
     };
+    let (code, _, said) = join_with(&[]);
+    assert!(code == 1 && said.contains("--secret-file relay-password=FILE"), "{said}");
+    assert!(!second.config().exists());
+    let join = || join_with(&["--secret-file", &format!("relay-password={}", secret.display())]);
     // An obstacle to the certificate also keeps the machine from counting as a node.
     let obstacle = second.folder.path().join("data/cluster/node.pem");
     fs::create_dir_all(obstacle.join("in the way")).unwrap();
@@ -310,7 +334,12 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
     assert!(code == 0 && !printed.contains("Join the cluster"), "{printed}{said}");
 
     let text = fs::read_to_string(second.config()).unwrap();
-    assert!(text.contains(shared), "{text}");
+    assert!(
+        text.contains(shared) && !text.contains("relay") && !text.contains("trusted"),
+        "{text}"
+    );
+    let copy = second.config().with_file_name("relay-password");
+    assert_eq!((mode(&copy), fs::read(&copy).unwrap()), (0o600, b"hunter2".to_vec()));
     // A used token gets no settings, and leaves no file without them.
     let third = Machine::new(&dns);
     let mut late = third.setup(&["--host-name", "mail3.example.test", "--join", "-"]);
@@ -342,6 +371,9 @@ fn setup_explains_invalid_arguments_and_writes_nothing() {
     refused(&with(&["--account", ALICE]), "--password-file FILE or --generate");
     refused(&with(&["--account", ALICE, "--password-file", "-"]), "is empty");
     refused(&with(&["--account", ALICE, "--password-file", "/nowhere"]), "/nowhere");
+    let bucket = ["--account", ALICE, "--generate", "--backup", "s3://b"];
+    refused(&with(&bucket), "--s3-access-key ID");
+    refused(&[&with(&bucket)[..], &["--s3-access-key", "k"]].concat(), "--secret-file s3-secret=");
     refused(&["--join", "mrj1.x"], "token");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }

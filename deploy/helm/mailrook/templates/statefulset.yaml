@@ -82,19 +82,6 @@ spec:
             # Not through the image's link, so that the server can restore the mode after fsGroup has changed it.
             - { name: MAILROOK__LOCAL__SPOOL, value: /var/lib/mailrook/spool }
             - { name: MAILROOK__LISTEN__HTTP, value: "*:8025" }
-            {{- /* The key in the table [filter], as a dotted key, in an inline table, or as a variable. */}}
-            {{- $setsTrusted := `(?m)^ *\[filter\].*\n(?: *(?:[^ \[\n].*)?\n)* *trusted *=|^ *filter(?:\.| *=.*)trusted *=|MAILROOK__FILTER__TRUSTED` }}
-            {{- if not (regexMatch $setsTrusted (cat (toJson .Values.extraEnv) "\n" .Values.config)) }}
-            # A sidecar proxy delivers all mail from loopback.
-            - { name: MAILROOK__FILTER__TRUSTED, value: "[]" }
-            {{- end }}
-            {{- /* A new site turns this on, and an upgrade keeps what the running pods have. */}}
-            {{- $searchVariable := "MAILROOK__IMAP__SEARCH_VISIBLE_TEXT" }}
-            {{- $setsSearch := or (contains $searchVariable (toJson .Values.extraEnv)) (regexMatch `(?m)^[^#\n]*search_visible_text *=` .Values.config) }}
-            {{- $hasSearch := contains (printf `"name":%q,"value":"true"` $searchVariable) (toJson (dig "spec" dict $running)) }}
-            {{- if and (not $setsSearch) (or .Release.IsInstall $hasSearch) }}
-            - { name: {{ $searchVariable }}, value: "true" }
-            {{- end }}
             {{- range $service, $port := include "mailrook.ports" . | fromYaml }}
             - { name: MAILROOK__LISTEN__{{ upper $service }}, value: "*:{{ $port }}" }
             {{- end }}

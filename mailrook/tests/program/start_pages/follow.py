@@ -1,14 +1,16 @@
 """Follows docs/start as a reader would. Usage, as root: follow.py PROGRAM
 
-Each line of an `sh` block must succeed. A `toml` or `ini` block is appended to the file that its
-first line names. Both apply to the machine `mail`, unless a comment ends like "on mail2 and mail3";
-install.md applies to all machines. A command in the prose must also occur in a block.
-An `output` block is skipped.
+Each line of an `sh` block must succeed. It applies to the machine `mail`, unless a comment ends like
+"on mail2 and mail3"; install.md applies to all machines. A command in the prose must also occur in a
+block. An `output` block is skipped, and no other kind is allowed, so no file is edited.
+
+The sections in OPTIONAL run last. The others must reach the GOALS within COMMANDS_MAX commands,
+counting the Debian package's installation on each machine, but not the CHECKS.
 
 The differences from a real installation are:
 - The commands in NOT_RUN_HERE are left out, and PROGRAM stands in for the result of the build.
 - systemctl.sh stands in for systemd.
-- `[acme]` also gets the address and certificate of Pebble, which stands in for Let's Encrypt.
+- Setup gets the address of Pebble, which stands in for Let's Encrypt.
 - The placeholders in COPIED are filled in from earlier output, and prompts get the ANSWERS.
 - The output of `domain dns` is published in a private DNS server.
 """
@@ -32,6 +34,28 @@ NOT_RUN_HERE = {
     "./mailrook-dev package .",
     "cargo install --locked --path mailrook --root target/install",
 }
+COMMANDS_MAX = 12
+OPTIONAL = {
+    "Add users",
+    "The admin console",
+    "Unattended setup and special cases",
+    "MTA-STS",
+    "DKIM keys",
+    "Test a failover",
+}
+# The alternative to the package, which stands in for it here.
+UNCOUNTED = "With cargo"
+CHECKS = re.compile(
+    r"curl |mailrook (status|doctor|trace|domain dns|backup (list|verify)|restore .* --dry-run)"
+)
+# Each command runs on every machine. Without options, curl accepts only Pebble's certificates.
+GOALS = {
+    "curl -sSf https://$(hostname)/.well-known/jmap -L --user alice@example.org": "jmap:mail",
+    "curl -sSf https://$(hostname)/": "(?i)<!doctype html>",
+    "cat /etc/systemd/system/mailrook.service.d/*": 'ReadWritePaths="-/mnt/backup"',
+    "mailrook status --check | cat": r"(?s)all is well.*mail3.*no data loss, no outage",
+    "mailrook backup create": "Backup ID",
+}
 ANSWERS = {
     "DNS name of this server": "",
     "Mail domain": "example.org",
@@ -39,11 +63,13 @@ ANSWERS = {
     "(Password for|Repeat the password|Enter host password)": "correct horse",
     "Enable the web admin console": "no",
     "Use DNS blocklists": "no",
+    "Accept the terms": machines.ACME_DIRECTORY,
+    "Enable the webmail": "yes",
+    "Back up to": "/mnt/backup",
     r"\[y/N": "y",
 }
 # Placeholder: the command that prints its value, and the value's pattern.
 COPIED = {
-    "PUBLIC_KEY": ("backup key", r"age1\w+"),
     "OLD_SELECTOR": ("dkim list", r"rsa-[\w-]+"),
     "NEW_SELECTOR": ("--now", r"rsa-[\w-]+(?=\._domainkey)"),
     "JOIN_TOKEN": ("node token", r"\S{60,}"),
@@ -53,10 +79,12 @@ EXPECTED = {
     "MAILINDEX=1": "Subject: hello",
     "mailrook trace": "outcome for alice@example.org: stored",
     "status --check": r"(?s)expires \S+ mail3\.example\.org.*no data loss, no outage",
+    "backup list": r"\dT\d+Z-",
+    "backup verify": "Restore test passed",
     "SUBJECT%20failover": r"SEARCH \d",
 }
 # Commands that depend on background work or DNS caches, and are repeated until they succeed.
-POLLED = re.compile(r"curl |mailrook (doctor|status|trace|domain dkim activate)")
+POLLED = re.compile(r"curl |mailrook (doctor|status|trace|domain dkim activate|backup list)")
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 PROSE_COMMAND = re.compile(r"`((?:(?:\./)?mailrook(?:-dev)?|\w+ctl|apt|cargo|curl|swaks)\s[^`]+)`")
 
@@ -70,37 +98,42 @@ def read_steps():
     """Returns the page, machine and command of each step."""
     folder = machines.REPOSITORY / "docs/start"
     assert {path.stem for path in folder.rglob("*.md")} == set(PAGES), "update PAGES"
-    steps, mentioned = [], set(NOT_RUN_HERE)
+    required, optional, count, mentioned = [], [], 0, set(NOT_RUN_HERE)
     for page in PAGES:
         text = (folder / f"{page}.md").read_text()
         prose = BLOCK.sub("", text)
         assert not re.search(r"```|~~~|\n\n {4}", prose), f"{page}.md: use unindented ``` blocks"
         mentioned.update(" ".join(span.split()) for span in PROSE_COMMAND.findall(prose))
         default = list(machines.ADDRESSES) if page == "install" else ["mail"]
-        for language, block in BLOCK.findall(text):
-            if language == "output":
-                continue
-            lines = block.replace("\\\n", "").splitlines()
-            if language == "sh":
-                commands = [(line, line.split(" # ")[0].strip()) for line in lines]
-            else:
-                is_file = language in ("toml", "ini") and block.startswith("# /")
-                assert is_file, f"{page}.md: no test runs this block:\n{block}"
-                block = block.replace("[acme]\n", "[acme]\n" + machines.ACME_SETTINGS)
-                commands = [(lines[0], f"echo {shlex.quote(block)} >>{block.split()[1]}")]
-            for line, command in commands:
-                steps += [(page, name, command) for name in targets(line, default)]
-    commands = {command for _, _, command in steps}
+        for section in re.split("^## ", text, flags=re.MULTILINE):
+            title = section.partition("\n")[0]
+            for language, block in BLOCK.findall(section):
+                assert language in ("sh", "output"), f"{page}.md: no test runs this:\n{block}"
+                for line in block.replace("\\\n", "").splitlines() if language == "sh" else []:
+                    command = line.split(" # ")[0].strip()
+                    assert not re.search(r"[>|;]\s|&&|\b(sed|tee|edit)\b", command), command
+                    # The packages are built once.
+                    names = ["mail"] if "mailrook-dev" in line else targets(line, default)
+                    steps = optional if title in OPTIONAL else required
+                    steps += [(page, name, command) for name in names]
+                    if steps is required and title != UNCOUNTED and not CHECKS.match(command):
+                        count += len(names)
+    print(f"The pages need {count} commands.")
+    assert count <= COMMANDS_MAX, f"the pages need {count} commands"
+    commands = {command for _, _, command in required + optional}
     assert mentioned <= commands, f"in no block: {mentioned - commands}"
     assert all(part in "\n".join(commands) for part in EXPECTED), "update EXPECTED"
-    return [step for step in steps if step[2] not in NOT_RUN_HERE]
+    goals = [("goal", name, command) for name in machines.ADDRESSES for command in GOALS]
+    return [step for step in required + goals + optional if step[2] not in NOT_RUN_HERE]
 
 
 def run_step(name, command, values):
     for placeholder, value in values.items():
         command = command.replace(placeholder, value)
+    command = command.replace("--acme", f"--acme {machines.ACME_DIRECTORY}")
     pasted = values["JOIN_TOKEN"] + "\n" if "--join -" in command else ""
     expected = next((pattern for part, pattern in EXPECTED.items() if part in command), "")
+    expected = GOALS.get(command, expected)
     deadline = time.monotonic() + machines.TIMEOUT_SECONDS
     while True:
         status, output = machines.run(name, command, ANSWERS, pasted)
@@ -123,7 +156,7 @@ def follow(program, folder):
         machines.create(name, program)
     values, start = {}, time.monotonic()
     for page, name, command in steps:
-        print(f"[{time.monotonic() - start:.0f} s, {page}.md] {name}# {command}", flush=True)
+        print(f"[{time.monotonic() - start:.0f} s, {page}] {name}# {command}", flush=True)
         output = run_step(name, command, values)
         print(output, end="", flush=True)
         for placeholder, (source, pattern) in COPIED.items():

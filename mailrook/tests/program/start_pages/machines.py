@@ -22,7 +22,7 @@ HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parents[3]
 ADDRESSES = {"mail": "192.0.2.1", "mail2": "192.0.2.2", "mail3": "192.0.2.3"}
 SERVICES = "192.0.2.53"
-ACME_SETTINGS = f'directory = "https://{SERVICES}:14000/dir"\nca_file = "/etc/pebble.pem"\n'
+ACME_DIRECTORY = f"https://{SERVICES}:14000/dir"
 TIMEOUT_SECONDS = 240
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -110,7 +110,7 @@ def create(name, program):
         ip -n {name} route add default via {SERVICES}
         # Inside the chroot, no symbolic link leads back to the real machine.
         chroot {name} bash -euc '
-            rm -rf /clone /mnt /usr/local /etc/{{resolv.conf,hosts,letsencrypt,pebble.pem}} \
+            rm -rf /clone /mnt /usr/local /etc/{{resolv.conf,hosts,letsencrypt}} \
                 /{{etc,var/lib,var/spool}}/mailrook /etc/systemd/system/mailrook.*
             sed -i /^mailrook:/d /etc/{{passwd,shadow,group,gshadow}}
             mkdir -p /clone/{{target/install/bin,mailrook/dist}} /mnt/backup /run/systemd/system \
@@ -128,8 +128,8 @@ def create(name, program):
     )
     shutil.copy(REPOSITORY / "mailrook/dist/mailrook.service", f"{name}/clone/mailrook/dist")
     shutil.copy(HERE / "systemctl.sh", f"{name}/usr/local/bin/systemctl")
-    shutil.copy("pebble.pem", f"{name}/etc")
-    shutil.copy("roots.pem", f"{name}/run")
+    roots = Path("roots.pem").read_text() + Path("pebble.pem").read_text()
+    Path(f"{name}/run/roots.pem").write_text(roots)
 
 
 def run(name, command, answers, pasted=""):
