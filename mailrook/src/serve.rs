@@ -1,8 +1,8 @@
 //! `mailrook serve`: runs a server in the foreground until a signal or an administrator stops it.
 
-use std::{io, path::Path, time::Duration};
+use std::{io, time::Duration};
 
-use mailrook_config::Config;
+use mailrook_config::{Config, ConfigSource};
 use mailrook_control::FEATURE_LEVELS;
 use rustix::process::{getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -17,16 +17,16 @@ use crate::{
 ///
 /// # Errors
 /// Returns the reason why the server could not start.
-pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), String> {
+pub fn run(source: ConfigSource, config: Config, keep_root: bool) -> Result<(), String> {
+    let config_path = source.path();
     // A pipe cannot be read a second time.
     if config_path.is_file() || !config_path.exists() {
         allocator::fit_to_budget(config.memory.budget_bytes())?;
     }
     let log = logging::start(config.log.level, config.log.format)?;
-    let config_path = std::path::absolute(config_path).map_err(|error| error.to_string())?;
     let start = StartOptions {
         config,
-        config_path,
+        source,
         log,
         keep_root,
         // Faults are injected only in throwaway servers.

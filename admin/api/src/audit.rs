@@ -57,6 +57,7 @@ impl AdminReply {
     pub fn audit_details(&self) -> Vec<String> {
         match self {
             AdminReply::QueueChanged { audit_details, .. } => audit_details.clone(),
+            AdminReply::SettingsOutcome { settings_outcome } => settings_outcome.audit_details(),
             other => Vec::from_iter(other.audit_detail()),
         }
     }

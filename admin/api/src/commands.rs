@@ -1174,6 +1174,9 @@ operations! {
             name: String,
             #[serde(default)]
             force: bool,
+            /// True to keep the cluster secret valid, because only the node's data was lost.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            keep_secret: bool,
         } => {
             operation: write "node-replace" in Cluster;
             call: node_replace -> ();
@@ -1181,7 +1184,7 @@ operations! {
             permission: Site;
             targets: [Target::Site];
             audit: true;
-            subject: Some(name.clone());
+            subject: Some(format!("{name}{}", if *keep_secret { ", keep-secret" } else { "" }));
         }
 
         /// Starts a rotation of the cluster's CA.
@@ -1225,6 +1228,9 @@ operations! {
             heal_after_ms: Option<u64>,
             #[serde(default)]
             shards: Option<u32>,
+            /// True to add shards as needed, until `shards` is given. Turns automatic rebalancing on.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            auto_shards: bool,
             /// Preferred zone for Raft leaders; an empty string removes the preference.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             preferred_zone: Option<String>,
@@ -1249,6 +1255,7 @@ operations! {
                     copies.map(|copies| format!("replicas {copies}")),
                     heal_after_ms.map(|ms| format!("heal-after {ms} ms")),
                     shards.map(|shards| format!("shards {shards}")),
+                    auto_shards.then(|| "shards auto".to_owned()),
                     (preferred_zone.as_ref()).map(|zone| format!("preferred-zone {zone:?}")),
                     auto_rebalance_bytes_per_second
                         .map(|rate| format!("auto-rebalance {rate} B/s")),
@@ -1930,6 +1937,8 @@ operations! {
         AccountSync(AccountSyncRequest),
         /// Limits or suspends a hosted domain, and reports its usage.
         Hosting(HostingRequest),
+        /// Shows and changes the site settings.
+        Settings(crate::SettingsRequest),
     }
 }
 
@@ -1958,6 +1967,12 @@ pub enum AdminReply {
     Administrator { administrator_reply: Box<AdministratorReply> },
     /// Limits, suspension or usage of a domain.
     Hosting { hosting_reply: Box<HostingReply> },
+    /// Site settings by name, as TOML text.
+    SiteSettings { site_settings: std::collections::BTreeMap<String, String> },
+    /// Site settings for editing.
+    SettingsExport { settings_export: Box<crate::SettingsExport> },
+    /// Changes of the site settings, and the response of each node.
+    SettingsOutcome { settings_outcome: Box<crate::SettingsOutcome> },
     /// Journals.
     Journal { journal_reply: Box<JournalReply> },
     /// IMAP namespaces.
@@ -2178,7 +2193,7 @@ pub enum AdminReply {
 }
 
 /// Result of reloading the configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReloadResult {
     /// Settings that were applied.

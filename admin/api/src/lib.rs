@@ -61,6 +61,7 @@ mod rule;
 mod scrub;
 mod secret;
 mod sending;
+mod settings;
 mod shards;
 mod share;
 mod sieve;
@@ -94,10 +95,11 @@ pub use bayes::{BayesClassification, BayesStatistics, BayesTrainingMessage};
 pub use catch_up::ReplicaCatchUp;
 pub use client::{AdminClient, AdminClientError, ServerRefusal, Unsupported};
 pub use cluster::{
-    AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus, ClusterCaStatus,
-    ClusterNodeStatus, ClusterStatus, LinkFault, LocalClusterView, LocalReplicaStatus,
-    MissingReplicas, NodeLatency, NodeLossImpact, OldCopyStatus, PeerNodeStatus, RaftGroupStatus,
-    ReplicaDigest, ShardVerification, VerificationVerdict, ZoneLossImpact,
+    AUTO_REBALANCE_BYTES_PER_SECOND, AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus,
+    ClusterCaStatus, ClusterNodeStatus, ClusterStatus, LinkFault, LocalClusterView,
+    LocalReplicaStatus, MissingReplicas, NodeDiskStatus, NodeLatency, NodeLossImpact,
+    OldCopyStatus, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
+    VerificationVerdict, ZoneLossImpact,
 };
 pub use console_session::{
     CONSOLE_COOKIE, ConsoleSession, SignInOptions, SignInRefusal, SignInRequest,
@@ -159,4 +161,5 @@ pub use quota::*;
 pub use report::*;
 pub use rule::*;
 pub use sending::*;
+pub use settings::*;
 pub use trace::*;

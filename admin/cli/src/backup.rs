@@ -225,7 +225,7 @@ fn absolute(to: String) -> Result<String, CliError> {
 
 /// Accepts a public key, or extracts it from a key file. The file's secret key is never sent to the
 /// server.
-fn public_key(given: &str) -> Result<String, CliError> {
+pub fn public_key(given: &str) -> Result<String, CliError> {
     if given.starts_with("age1")
         || given.starts_with("AGE-SECRET-KEY-")
         || !Path::new(given).exists()

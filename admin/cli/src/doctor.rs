@@ -169,6 +169,7 @@ fn without_server(
         ),
     };
     let found = Finding::new(Severity::Broken, "node", &config.hostname, found);
+    let advice = format!("{advice} These checks lack the site settings, such as a smart host.");
     let mut findings = vec![found.with_advice(advice)];
     let examined = context.ask_all(|_client| async move {
         let site = SiteFacts::configured(&config).await.map_err(CliError::Refused)?;

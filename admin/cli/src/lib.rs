@@ -60,6 +60,7 @@ mod scope;
 mod sending;
 mod server;
 mod session;
+mod settings;
 mod share;
 mod sieve;
 mod sieve_test;
@@ -88,7 +89,7 @@ use thiserror::Error;
 
 #[doc(hidden)]
 pub use apply::check_site_file;
-pub use backup::{BackupCommand, run_backup};
+pub use backup::{BackupCommand, public_key as backup_public_key, run_backup};
 pub use cluster::{ClusterCommand, NodeCommand, run_cluster, run_node};
 pub use doctor::troubles_text;
 pub use domain::all as list_domains;
@@ -96,6 +97,7 @@ pub use message_files::ambiguous_from_parser;
 pub use output::{Output, counted, human_bytes, one_line, shard_name, table};
 pub use random_password::generate as generate_password;
 pub use remote::RemoteArguments;
+pub use settings::{Consent, EffectiveConfig, SettingsCommand, annotate_origins, run_settings};
 
 /// Commands that need a running server.
 #[derive(Debug, Subcommand)]

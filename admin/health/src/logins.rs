@@ -68,7 +68,7 @@ impl LoginSettings {
                 "{} has no [ldap] section, so accounts that are synced from LDAP cannot log in there.",
                 self.host
             );
-            let advice = "Add the section and restart the node. If LDAP is no longer used, run \
+            let advice = "Add the section and reload. If LDAP is no longer used, run \
                           `mailrook account unlink --all`, and set the accounts' passwords.";
             add(Subsystem::Ldap, found, advice.to_owned());
         }

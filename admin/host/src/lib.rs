@@ -1,5 +1,5 @@
 //! Interfaces between the admin server and the services to which it passes requests: backups, folder
-//! restores, migrations and sessions. All of them fail with an [`AdminError`].
+//! restores, migrations, sessions and site settings. All fail with an [`AdminError`].
 //!
 //! *Architecture Invariant:* this crate handles no request, and knows neither the admin server nor
 //! the services, so that an edit of one does not rebuild the others.
@@ -9,9 +9,11 @@ mod error;
 mod folder_restore;
 mod migration;
 mod sessions;
+mod site_settings;
 
 pub use backup::BackupHost;
 pub use error::AdminError;
 pub use folder_restore::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 pub use migration::MigrationHost;
 pub use sessions::{AccountLoads, SessionHost};
+pub use site_settings::{NodeSettingsReport, NodeSettingsState, SettingOverride, SiteSettingsHost};

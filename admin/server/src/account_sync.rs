@@ -14,7 +14,7 @@ use super::request_handler::{AdminError, AdminResult, RequestHandler};
 impl RequestHandler {
     pub(super) async fn handle_account_sync(&self, request: AccountSyncRequest) -> AdminResult {
         let service = || {
-            let text = "this node has no [ldap] section: add it and restart the server, or run the \
+            let text = "this node has no [ldap] section: add it and reload, or run the \
                         command on a node that has one";
             let service = self.host.account_sync();
             service.ok_or_else(|| AdminError::Refused(text.to_owned()))

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus,
+    AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus, SettingsRequest,
 };
 use mailrook_migrate_mailbox::{MailRequest, Pipelines};
 use mailrook_trace::AuditLog;
@@ -107,6 +107,12 @@ impl AdminEntryPoint {
             Some(admin) => Ok(request.serve(admin.stores(), &self.imports).await),
             None => Err(self.not_ready()),
         }
+    }
+
+    /// Handles a request about the site settings that came over the Unix socket.
+    pub(super) async fn socket_settings(&self, request: SettingsRequest) -> AdminResult {
+        let admin = self.admin.get().ok_or_else(|| self.not_ready())?;
+        admin.handle_socket_settings(request).await
     }
 
     /// Handles one request with only the permissions of the caller's grant.

@@ -18,6 +18,7 @@ mod apply;
 mod audit;
 mod authenticator;
 mod auto_rebalance;
+mod auto_shards;
 mod backends;
 mod backup;
 mod bayes;
@@ -63,6 +64,7 @@ mod restore_references;
 mod rule;
 mod sending;
 mod sessions;
+mod settings;
 mod shares;
 mod sieve;
 mod site_postmaster;
@@ -78,7 +80,9 @@ pub use admin_listener::AdminListener;
 pub use admin_service::{AdminEntryPoint, StartupHost};
 pub use apply::unfinished_apply;
 pub use authenticator::{AdminAuthenticator, ConsoleSignOn};
-pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
+pub use auto_rebalance::{
+    AUTO_REBALANCE_TICK, AutoRebalancer, auto_rebalance_founding, fetch_auto_rebalance,
+};
 pub use cluster::UPGRADE_AFTER_MS;
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;

@@ -11,7 +11,9 @@ use mailrook_admin_api::{
     ServerHealth, ServerStatus, ShardVerification,
 };
 pub(crate) use mailrook_admin_host::AdminError;
-use mailrook_admin_host::{BackupHost, FolderRestoreHost, MigrationHost, SessionHost};
+use mailrook_admin_host::{
+    BackupHost, FolderRestoreHost, MigrationHost, SessionHost, SiteSettingsHost,
+};
 use mailrook_auth::hash_password;
 use mailrook_bayes::JunkClassifier;
 use mailrook_display_name::DisplayNameCache;
@@ -68,6 +70,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn sessions(&self) -> Arc<dyn SessionHost>;
     /// Reloads certificates and settings, and reports what changed and what needs a restart.
     fn reload(&self) -> Result<ReloadResult, String>;
+    /// Returns the interface to the nodes' settings.
+    fn site_settings(&self) -> Option<&dyn SiteSettingsHost> {
+        None
+    }
     /// Removes the logged errors from the status.
     fn clear_errors(&self);
     /// Starts a scrub on all nodes.
@@ -172,7 +178,12 @@ pub trait ClusterHost: Send + Sync + 'static {
     /// Creates a join token for one node, and returns it with its expiry time.
     fn token(&self, lifetime: Duration) -> BoxFuture<'_, Result<(Secret, Timestamp), AdminError>>;
     /// Removes a permanently lost node; with `force`, even if it is reachable.
-    fn replace(&self, name: String, force: bool) -> BoxFuture<'_, Result<(), AdminError>>;
+    fn replace(
+        &self,
+        name: String,
+        force: bool,
+        keep_secret: bool,
+    ) -> BoxFuture<'_, Result<(), AdminError>>;
     /// Starts a rotation of the cluster's CA.
     fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>>;
 }
@@ -334,6 +345,7 @@ impl RequestHandler {
                 Box::pin(self.handle_administrator(Operator::SITE, request)).await
             }
             AdminRequest::Hosting(request) => Box::pin(self.handle_hosting(request)).await,
+            AdminRequest::Settings(request) => Box::pin(self.list_settings(request)).await,
             AdminRequest::Journal(request) => Box::pin(self.handle_journal(request)).await,
             AdminRequest::Namespace(request) => Box::pin(self.handle_namespace(request)).await,
             AdminRequest::Message(request) => Box::pin(self.handle_message(request)).await,

@@ -3,12 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use mailrook_admin_cli::{EffectiveConfig, SettingsCommand, run_settings};
 use mailrook_config::{Config, EXAMPLE, Environment, FORMER_KEYS};
 use serde_json::{Value, json};
 
 use super::{CliError, Context, check::check};
 
-/// Check and show the configuration.
+const SITE_MISSING: &str = "the site settings are missing, because the server did not answer";
+
+/// Show, change and check settings.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Validate a configuration file, and report errors with line numbers and suggestions
@@ -24,9 +27,12 @@ pub enum Command {
     /// Print a commented example with every key and its default
     #[command(after_help = "Example:\n  mailrook config example > mailrook.toml")]
     Example,
-    /// Print the configuration file with defaults; a running server may still use older values
+    /// Print all settings, and their origins if the server runs; it may still use older values
     #[command(after_help = "Examples:\n  mailrook config show\n  mailrook config show --json")]
     Show,
+    /// Commands that change the site settings.
+    #[command(flatten)]
+    Site(SettingsCommand),
 }
 
 /// Runs the command.
@@ -36,7 +42,9 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::Check { file } => {
             let file = file.as_deref().unwrap_or(context.config_path());
-            let config = Config::load(file)?;
+            let EffectiveConfig { config, conflicts, .. } =
+                Context::new(file.to_owned(), context.output).effective_config()?;
+            warn_of_conflicts(conflicts, context);
             let verdict = match file.exists() {
                 true => format!("{} is valid.", file.display()),
                 false => format!("The settings are valid without {}.", file.display()),
@@ -51,13 +59,36 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             Ok(())
         }
         Command::Show => {
-            let config = context.config()?;
+            let EffectiveConfig { config, source, site, conflicts } = context.effective_config()?;
+            warn_of_conflicts(conflicts, context);
+            let config = config.masked();
+            let mut shown = with_origins(with_former_keys(&config), &origins);
             let text = config.to_toml().map_err(|error| CliError::Refused(error.to_string()))?;
+            let text = match &site {
+                Some(site) => {
+                    let (text, origins) =
+                        mailrook_admin_cli::annotate_origins(&text, &source, site);
+                    shown["origins"] = json!(origins);
+                    text
+                }
+                None if context.output.is_json() => {
+                    context.output.warn(SITE_MISSING);
+                    text
+                }
+                None => format!("# {SITE_MISSING}\n{text}"),
+            };
             let lines: Vec<String> = notes.map(|note| format!("# {note}")).chain([text]).collect();
-            let shown = with_origins(with_former_keys(&config), &origins);
             context.output.print(&shown, || lines.join("\n"));
             Ok(())
         }
+        Command::Site(command) => run_settings(command, context),
+    }
+}
+
+fn warn_of_conflicts(conflicts: Option<String>, context: &Context) {
+    if let Some(conflicts) = conflicts {
+        let text = "the server starts only if the site settings resolve these errors";
+        context.output.warn(&format!("{text}:\n{conflicts}"));
     }
 }
 

@@ -72,7 +72,7 @@ pub struct Global {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Set up this machine: configuration, certificate, first domain and account
-    Setup(SetupArgs),
+    Setup(Box<SetupArgs>),
     /// Run the server
     #[command(
         after_help = "Examples:\n  mailrook serve\n  mailrook --config ./mailrook.toml serve\n\nSIGTERM or \
@@ -81,7 +81,7 @@ pub enum Command {
     Serve(ServeArgs),
     /// Run a throwaway test server with certificates, a domain and accounts
     Dev(DevArgs),
-    /// Check and show the configuration
+    /// Show, change and check settings
     #[command(subcommand)]
     Config(config::Command),
     /// Commands handled by a running server.
@@ -188,13 +188,14 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, CliError> {
         context.require_local()?;
     }
     match cli.command {
-        Command::Serve(arguments) => context.config().and_then(|config| {
+        Command::Serve(arguments) => {
+            let source = mailrook_config::ConfigSource::load(context.config_path())?;
+            let (config, _) = source.local_config().map_err(mailrook_config::ConfigError::from)?;
             if arguments.end_with_stdin {
                 crate::process::end_with_stdin();
             }
-            crate::serve::run(config, context.config_path(), arguments.keep_root)
-                .map_err(CliError::Refused)
-        }),
+            crate::serve::run(source, config, arguments.keep_root).map_err(CliError::Refused)
+        }
         Command::Setup(arguments) => {
             mailrook_setup::run(&arguments, context.config_path(), &context.output)
         }

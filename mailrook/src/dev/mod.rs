@@ -19,7 +19,7 @@ use administrator::Administrator;
 use clap::Args;
 use mailrook_admin_cli::{CliError, Output};
 use mailrook_cluster::FaultInjection;
-use mailrook_config::{Config, ListenAddress, LogFormat, LogLevel};
+use mailrook_config::{Config, ConfigSource, ListenAddress, LogFormat, LogLevel};
 use mailrook_control::{FEATURE_LEVELS, feature_levels_up_to};
 use mailrook_privileges::make_data_dir;
 use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
@@ -178,11 +178,11 @@ async fn start(
         fs::write(&config_path, text)
             .map_err(|error| format!("cannot write {}: {error}", config_path.display()))?;
         let config = Config::load(&config_path).map_err(|error| error.to_string())?;
-        let (config_path, log) = (config_path.clone(), log.clone());
+        let source = ConfigSource::load(&config_path).map_err(|error| error.to_string())?;
         match Server::start(StartOptions {
             config,
-            config_path,
-            log,
+            source,
+            log: log.clone(),
             keep_root: true,
             plant,
             levels,

@@ -27,7 +27,7 @@ use tokio::time::sleep;
 use tracing::{error, info};
 
 use super::{
-    early_listeners::EarlyListener,
+    early_listeners::{EarlyListener, EarlyListeners},
     listen::{CONSOLE, ListeningSocket},
     running_server::RunningServer,
     settings,
@@ -109,6 +109,26 @@ impl SessionAcceptors {
 
 /// Creates the connection limiter of a service.
 pub fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
+    let limiter = ConnectionLimiter::new(limits(config, service));
+    if service == "smtp" {
+        limiter.set_uncounted(settings::mail_servers(config));
+    }
+    limiter
+}
+
+/// Gives the open ports the limits of the site settings.
+pub fn settle_limits(config: &Config, listeners: &EarlyListeners) {
+    for (service, _) in listeners.addresses() {
+        if let Some(limiter) = listeners.limiter(service) {
+            limiter.settle_limits(limits(config, service));
+        }
+    }
+    if let Some(limiter) = listeners.limiter("smtp") {
+        limiter.set_uncounted(settings::mail_servers(config));
+    }
+}
+
+fn limits(config: &Config, service: &str) -> ConnectionLimits {
     let connections = &config.connections;
     let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     let mut exempt = settings::networks(&connections.exempt);
@@ -125,7 +145,7 @@ pub fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
         exempt,
         ..ConnectionLimits::default()
     };
-    let limiter = ConnectionLimiter::new(match service {
+    match service {
         // These services have no logins, so all their connections count as pending.
         "smtp" | "lmtp" => ConnectionLimits {
             connections_per_address_cluster_max: (service == "smtp")
@@ -153,11 +173,7 @@ pub fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
             connections_per_address_cluster_max: Some(limits.connections_per_address_max),
             ..limits
         },
-    });
-    if service == "smtp" {
-        limiter.set_uncounted(settings::mail_servers(config));
     }
-    limiter
 }
 
 /// An open port with its connection limits.

@@ -22,6 +22,7 @@ use super::{
     bootstrap::Bootstrap,
     filter,
     health::HealthMetrics,
+    ldap::Ldap,
     outgoing::OutgoingMail,
     peer_requests, reports,
     rolling_update::RollingUpdateChecks,
@@ -50,21 +51,21 @@ pub(super) async fn running_server(
     let registry = acceptors.mail_access_server.registry();
     let (sessions, stall_log) = cluster_sessions(&config, store, registry, tls.as_ref());
     let migrations = migration_service(&config, services, &sessions);
-    let account_sync = bootstrap.ldap.as_ref().map(|ldap| {
-        let migrations = Arc::clone(&migrations);
-        ldap.start_sync(&config, options.keep_root, services, migrations, jobs)
-    });
+    let ldap = Ldap::start(&config, options.keep_root, services, Arc::clone(&migrations), jobs);
     let outgoing = services.outgoing.as_ref();
     let running = Arc::new(RunningServer {
         sessions,
         stall_log,
         backups: BackupService::new(store.replicas(), &config),
         migrations,
-        account_sync,
+        ldap,
+        sieve: services.sieve.clone(),
+        trainer: services.trainer.clone(),
         foreign_passwords: Arc::clone(&services.logins.foreign_passwords),
         scrub: ScrubService::new(&local, &config),
+        message_size_max: Arc::new(config.smtp.message_size_max.0.into()),
         config: RwLock::new(config),
-        config_path: options.config_path,
+        settings: Arc::clone(&services.settings),
         listeners: Arc::clone(&bootstrap.listeners),
         log: options.log,
         tls,
@@ -103,8 +104,11 @@ pub(super) async fn running_server(
         cluster.control_service.set_peer_services(peer_services);
         let server = Arc::downgrade(&running);
         cluster.control_service.set_shared_settings(move || {
-            let config = server.upgrade()?.config.read().clone();
-            SharedSettings::of(&config).to_toml()
+            let server = server.upgrade()?;
+            let (config, settings) = (server.config.read().clone(), server.settings.applied());
+            let own = settings.source.origins();
+            let is_own = |name: &str| own.contains_key(name);
+            SharedSettings::of(&config).beside(&settings.stored.values, is_own).to_toml()
         });
     }
     Ok(running)

@@ -19,7 +19,6 @@ use super::{
     StartError,
     accept::{self, MailPort},
     early_listeners::EarlyListeners,
-    ldap::Ldap,
     listen::{self, ListeningSocket},
     startup_status::{ProbeTarget, StartupStatus},
 };
@@ -28,7 +27,6 @@ use crate::tls;
 /// Parts of a server that work without the store.
 pub(super) struct Bootstrap {
     pub tls: Option<TlsAcceptor>,
-    pub ldap: Option<Ldap>,
     pub crash_record: CrashRecord,
     /// Ports that are bound, but not served yet.
     pub mail_ports: Vec<MailPort>,
@@ -49,7 +47,6 @@ impl Bootstrap {
     ) -> Result<Bootstrap, StartError> {
         let PrivilegedResources { tls, sockets, admin_listener } =
             open_and_drop_root(config, keep_root)?;
-        let ldap = Ldap::open(config)?;
         let (ports, listening) = accept::count_all(config, sockets);
         let (listeners, stop_requested) = EarlyListeners::new(config.hostname.clone(), listening);
         let status = StartupStatus::new(Arc::clone(&listeners));
@@ -72,7 +69,6 @@ impl Bootstrap {
         tokio::spawn(crash_record.forget_when_stable());
         Ok(Bootstrap {
             tls,
-            ldap,
             crash_record,
             mail_ports: ports.mail,
             listeners,

@@ -89,15 +89,21 @@ fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
     {
         warn!(%error, "cannot replace an expired certificate");
     }
-    // A reload may have removed a file from the configuration.
-    let settings = config.to_json().unwrap_or_default();
+    let secrets = load_secrets(config).into_iter();
+    failures.extend(secrets.map(|(path, why)| (path, problem(Subsystem::Configuration, why))));
+    failures
+}
+
+/// Reads the secrets in use that `config` names again, and describes each invalid file.
+pub(super) fn load_secrets(config: &Config) -> Vec<(PathBuf, String)> {
+    let (settings, mut failures) = (config.to_json().unwrap_or_default(), Vec::new());
     for path in loaded_secret_files() {
         if mentions(&settings, &path)
             && !is_pipe(&path)
             && let Err(error) = load_secret(&path).map(Zeroizing::new)
         {
             let found = format!("The secret in {} cannot be reloaded: {error}.", path.display());
-            failures.push((path, problem(Subsystem::Configuration, found)));
+            failures.push((path, found));
         }
     }
     failures

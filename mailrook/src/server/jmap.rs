@@ -36,7 +36,7 @@ use serde_json::json;
 
 use super::running_server::RunningServer;
 
-/// Builds the JMAP router. Its limits are fixed at startup.
+/// Builds the JMAP router. Only its size limits follow a reload.
 pub(super) fn router(
     running: &Arc<RunningServer>,
     client: &StoreClient,
@@ -55,6 +55,7 @@ pub(super) fn router(
     let store = Arc::new(client.clone());
     let memory = client.memory_pool().clone();
     let uploads = UploadedFiles::new(Arc::clone(&store) as _, memory, limits.max_size_upload)
+        .with_size_limit(Arc::clone(&running.message_size_max))
         .limited_by(Arc::clone(&store) as _);
     let emails = Arc::new(
         MailMethods::new(
@@ -66,6 +67,7 @@ pub(super) fn router(
             usize::try_from(message_bytes_max).unwrap_or(usize::MAX),
         )
         .with_sharing(Arc::new(client.cached_directory()), Arc::clone(&store) as _)
+        .with_size_limit(Arc::clone(&running.message_size_max))
         .with_trainer(trainer),
     );
     let submission: Arc<dyn Methods> = Arc::new(SubmissionMethods {
@@ -75,7 +77,7 @@ pub(super) fn router(
         queue: Arc::clone(&store) as _,
         submitter: Arc::new(CurrentSmtpServer(Arc::clone(running))),
         emails: Arc::clone(&emails) as _,
-        message_bytes_max,
+        message_bytes_max: Arc::clone(&running.message_size_max),
     });
     let blobs = BlobMethods(Arc::clone(&emails));
     let filters = SieveMethods::new(SieveServices {
@@ -182,7 +184,7 @@ fn sieve_capabilities(methods: Arc<SieveMethods>) -> [JmapCapability; 3] {
         JmapCapability {
             uri: SIEVE_CAPABILITY,
             properties: methods.sieve_properties(),
-            account_properties: methods.sieve_account_properties(),
+            account_properties: json!({}),
             data_types: &["SieveScript"],
             polled_types: &["SieveScript"],
             methods: Arc::clone(&methods) as _,
@@ -198,7 +200,7 @@ fn sieve_capabilities(methods: Arc<SieveMethods>) -> [JmapCapability; 3] {
         JmapCapability {
             uri: FILTERS_CAPABILITY,
             properties: json!({}),
-            account_properties: methods.filters_account_properties(),
+            account_properties: json!({}),
             data_types: &["Forwarding", "SavedSearch", "Label"],
             polled_types: &["Forwarding"],
             methods,

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::{
     RunningServer, accept::MailPort, clock, file_watch, formation, health, housekeeping,
-    services::Services, shared_limits,
+    services::Services, shared_limits, site_settings,
 };
 
 /// Interval between checks for certificates that were not renewed. A reload checks them as well.
@@ -34,9 +34,13 @@ pub(super) fn start(
     clock::start(jobs, running);
     health::start_monitoring(jobs, running, services.store.local());
     start_store_jobs(jobs, running, services);
-    formation::start_jobs(jobs, &services.store, &running.scrub);
+    formation::start_jobs(jobs, &services.store, &running.scrub, services.recorder.audit_log());
     start_tls_jobs(jobs, running);
     jobs.spawn("file-watch", Arc::clone(running), |running| Box::pin(file_watch::run(running)));
+    let context = (Arc::clone(running), Arc::clone(&services.directory));
+    jobs.spawn("site-settings", context, |(running, directory)| {
+        Box::pin(site_settings::follow(running, &**directory))
+    });
     start_login_jobs(jobs, services);
     if let Some(standby) = running.spf_standby.clone() {
         let context = (standby, Arc::clone(running));

@@ -12,7 +12,7 @@ use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::StoreClient;
 use murder_proxy::ExternalBackends;
 
-use super::{ldap::Ldap, random, services::hashing_pool, settings};
+use super::{random, services::hashing_pool, settings};
 
 /// Typical memory of an imported Argon2 hash: the default of Dovecot's ARGON2ID, and of PHP.
 const IMPORTED_HASH_MEMORY: u64 = 64 << 20;
@@ -26,7 +26,6 @@ pub(super) async fn open(
     config: &Config,
     directory: &StoreClient,
     backends: &Arc<ExternalBackends>,
-    ldap: Option<&Ldap>,
 ) -> Result<LoginServices, String> {
     let entries = usize::try_from(config.login.cache_entries).unwrap_or(usize::MAX);
     let cache = PasswordCache::new(entries, config.login.cache_lifetime.0)
@@ -40,10 +39,6 @@ pub(super) async fn open(
         Arc::new(directory.clone()),
         hashing_pool(IMPORTED_HASH_MEMORY),
     );
-    let foreign_passwords = Arc::new(match ldap {
-        Some(ldap) => foreign_passwords.with_ldap(ldap.logins(directory)),
-        None => foreign_passwords,
-    });
     foreign_passwords.refresh(directory).await;
     Ok(LoginServices {
         cache: Arc::new(cache),
@@ -54,7 +49,7 @@ pub(super) async fn open(
         config: Arc::new(config.login.clone()),
         app_password_uses: Arc::default(),
         history: Arc::default(),
-        foreign_passwords,
+        foreign_passwords: Arc::new(foreign_passwords),
     })
 }
 

@@ -1,12 +1,14 @@
 //! A running server, assembled from the configured roles.
 //!
 //! Startup is ordered so that an error aborts it before anything is half done: check the
-//! configuration and certificates, bind all ports, drop root, open the store, and only then accept
-//! sessions. Shutdown runs in reverse order. While the store waits for other nodes, probes and
-//! administrators see the reason ([`startup_status`]), and mail clients soon get a temporary error.
+//! configuration and certificates, bind all ports, drop root, open the store, read the site
+//! settings, and only then accept sessions. Shutdown runs in reverse order. While the store waits
+//! for other nodes, probes and administrators see the reason ([`startup_status`]), and mail clients
+//! soon get a temporary error.
 
 mod accept;
 mod acme;
+mod applied_settings;
 mod assembly;
 mod bootstrap;
 mod browser_logins;
@@ -42,6 +44,7 @@ mod search_dump;
 mod services;
 mod settings;
 mod shared_limits;
+mod site_settings;
 mod start_error;
 mod startup_status;
 mod store;
@@ -51,21 +54,23 @@ mod verdict_counters;
 mod web;
 mod word_index;
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use applied_settings::AppliedSettings;
 use axum::Router;
 use bootstrap::Bootstrap;
 use mailrook_admin_server::RequestHandler;
 use mailrook_auth::BrowserLogins;
-use mailrook_bayes::JunkTrainer;
 use mailrook_cluster::FaultInjection;
-use mailrook_config::Config;
+use mailrook_config::{Config, ConfigSource};
 use mailrook_health::CrashRecord;
 use mailrook_store_api::meta::FeatureLevels;
 use mailrook_supervisor::{ShutdownSignal, ShutdownTrigger, Supervisor};
 use mailrook_trace::Recorder;
 use outgoing::OutgoingMail;
 use services::Services;
+use site_settings::NodeSettings;
+use store::StoreServices;
 use tracing::{info, warn};
 use web::NodeSite;
 
@@ -82,10 +87,10 @@ const RECORD_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options for starting a server.
 pub struct StartOptions {
-    /// Checked configuration.
+    /// Checked configuration. It gains the site settings when the store is open.
     pub config: Config,
-    /// Path of the configuration file, for reloading.
-    pub config_path: PathBuf,
+    /// File and environment that it was read from.
+    pub source: ConfigSource,
     /// Handle of the active logger.
     pub log: LogHandle,
     /// True to keep root privileges; for throwaway servers only.
@@ -104,7 +109,6 @@ pub struct Server {
     outgoing: Option<OutgoingMail>,
     /// Writer of the trace and the audit log.
     recorder: Recorder,
-    trainer: JunkTrainer,
     /// Listeners and background jobs.
     jobs: Supervisor,
     stop_requested: ShutdownSignal,
@@ -116,21 +120,29 @@ impl Server {
     ///
     /// # Errors
     /// Returns a description of the problem, with a remedy.
-    pub async fn start(options: StartOptions) -> Result<Server, StartError> {
+    pub async fn start(mut options: StartOptions) -> Result<Server, StartError> {
         mailrook_sizing::install_budget(options.config.memory.budget_bytes());
-        for warning in options.config.warnings() {
-            warn!("{warning}");
-        }
         let (close, shutdown) = ShutdownTrigger::new();
         let mut jobs = Supervisor::new(shutdown);
         let bootstrap = Bootstrap::start(&options.config, options.keep_root, &mut jobs)?;
-        let Some(services) = open_services(&options, &bootstrap).await? else {
+        let Some(services) = open_services(&mut options, &bootstrap).await? else {
             close.shut_down();
             // The caller of `stop` learns that it is done.
             jobs.join().await;
             return Err(StartError::Other("stopped during startup".to_owned()));
         };
+        let settings = services.settings.applied();
+        let started = Server::assemble(options, bootstrap, services, close, jobs).await;
+        Ok(started.map_err(|error| settings.explain(error))?)
+    }
 
+    async fn assemble(
+        options: StartOptions,
+        bootstrap: Bootstrap,
+        services: Services,
+        close: ShutdownTrigger,
+        mut jobs: Supervisor,
+    ) -> Result<Server, String> {
         let running =
             assembly::running_server(options, &bootstrap, &services, close, &mut jobs).await?;
         let admin = assembly::admin_handler(&running, &services);
@@ -154,7 +166,6 @@ impl Server {
             admin,
             outgoing: services.outgoing,
             recorder: services.recorder,
-            trainer: services.trainer,
             jobs,
             stop_requested: bootstrap.stop_requested,
             crash_record: bootstrap.crash_record,
@@ -189,7 +200,7 @@ impl Server {
 
     /// Stops the server: refuses new connections, ends the sessions, and closes the store.
     pub async fn stop(self) {
-        let Server { running, admin, outgoing, recorder, trainer, jobs, crash_record, .. } = self;
+        let Server { running, admin, outgoing, recorder, jobs, crash_record, .. } = self;
         // First, because a kill during a slow shutdown is no crash. A hung disk must not delay the
         // transfer of leaderships.
         let stop_recorded = tokio::task::spawn_blocking(|| crash_record.record_stop());
@@ -211,7 +222,7 @@ impl Server {
             }
         };
         tokio::join!(jobs.join(), sent);
-        let trained = rspamd_training::drain(&trainer, &running.rspamd_controllers);
+        let trained = rspamd_training::drain(&running.trainer, &running.rspamd_controllers);
         tokio::join!(trained, recorder.stop());
         running.backups.flush_archive().await;
         drop(admin);
@@ -229,15 +240,44 @@ impl Server {
 /// Opens the services while mail clients get a temporary error. Returns `None` if an administrator
 /// stops the server first.
 async fn open_services(
-    options: &StartOptions,
+    options: &mut StartOptions,
     bootstrap: &Bootstrap,
 ) -> Result<Option<Services>, String> {
     let mut stop_requested = bootstrap.stop_requested.clone();
     tokio::select! {
-        services = Services::open(options, bootstrap) => services.map(Some),
+        services = open_with_site_settings(options, bootstrap) => services.map(Some),
         never = accept::refuse_until_ready(&bootstrap.mail_ports) => match never {},
         () = stop_requested.wait_for_request() => Ok(None),
     }
+}
+
+/// Opens the store, completes the configuration with the site settings, and opens the services.
+async fn open_with_site_settings(
+    options: &mut StartOptions,
+    bootstrap: &Bootstrap,
+) -> Result<Services, String> {
+    let dns = services::resolver(&options.config)?;
+    let backoff = bootstrap.crash_record.crashes().leader_backoff();
+    let store = Arc::new(StoreServices::open(options, backoff, &bootstrap.status).await?);
+    let stored = store.read_site_settings(&bootstrap.status).await?;
+    let settings = AppliedSettings::new(options.source.clone(), stored);
+    let opened = async {
+        let config = options.source.config(&settings.stored.values);
+        options.config = config.map_err(|problems| problems.to_string())?;
+        let config = &options.config;
+        for warning in config.warnings() {
+            warn!("{warning}");
+        }
+        store.size_memory_pool(config);
+        accept::settle_limits(config, &bootstrap.listeners);
+        Services::open(config, Arc::clone(&store), NodeSettings::new(settings.clone()), dns).await
+    };
+    let opened = opened.await;
+    if opened.is_err() {
+        store.leave().await;
+        store.close().await;
+    }
+    opened.map_err(|error| settings.explain(error))
 }
 
 /// Starts ordering certificates, if `[acme]` is configured. Returns the router of the ACME port.

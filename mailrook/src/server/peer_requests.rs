@@ -45,6 +45,11 @@ pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices
             Ok(standby.report(&server).await)
         }
     });
+    let server = Arc::downgrade(running);
+    services.register(PeerService::Settings, move |request| {
+        let server = upgrade(&server);
+        async move { Ok(server?.answer_settings_request(&request).await) }
+    });
     let scrub = Arc::downgrade(&running.scrub);
     services.register(PeerService::Scrub, move |request| {
         let scrub = upgrade(&scrub);

@@ -1,14 +1,23 @@
-//! SIGHUP and `mailrook reload`: reloads certificates and settings atomically, without dropping
+//! SIGHUP, `mailrook reload` and changes of the site settings: reloads atomically, without dropping
 //! sessions. Changes that need a restart are reported.
 
-use mailrook_admin_api::ReloadResult;
-use mailrook_config::{Config, TakesEffect};
-use mailrook_health::log_expiring_certificates;
-use mailrook_types::message_memory::{pool_memory_min, smtp_memory_min};
-use serde_json::Value;
-use tracing::info;
+use std::sync::atomic::Ordering;
 
-use super::{running_server::RunningServer, settings::networks};
+use mailrook_admin_api::ReloadResult;
+use mailrook_config::{Config, ConfigSource, SettingTable, TakesEffect};
+use mailrook_health::log_expiring_certificates;
+use mailrook_site_settings::StoredSettings;
+use mailrook_types::{
+    Timestamp,
+    message_memory::{pool_memory_min, smtp_memory_min},
+};
+use serde_json::Value;
+use tracing::{info, warn};
+
+use super::{
+    applied_settings::AppliedSettings, file_watch, ldap::LdapSource, running_server::RunningServer,
+    settings::networks,
+};
 use crate::tls;
 
 /// Setting that can be reloaded only if the memory limit allows messages of the new size.
@@ -19,21 +28,59 @@ impl RunningServer {
     /// no effect.
     ///
     /// # Errors
-    /// Fails if the configuration or a certificate file is invalid; nothing is changed in that
-    /// case.
+    /// Fails if the configuration, a certificate or a secret is invalid; no setting is changed in
+    /// that case.
     pub fn reload(&self) -> Result<ReloadResult, String> {
-        let new = Config::load(&self.config_path).map_err(|error| error.to_string())?;
+        let mut result = ReloadResult::default();
+        self.settings.change(|settings| {
+            let source = ConfigSource::load(settings.source.path());
+            settings.reload(source.map_err(|error| error.to_string())?, |new| {
+                if let Some((_, why)) = file_watch::load_secrets(new).pop() {
+                    return Err(why);
+                }
+                result = self.apply_config(new, true)?;
+                Ok(awaiting_restart(&self.config.read(), new))
+            })
+        })?;
+        log_expiring_certificates(&self.expiries());
+        if let Some(orders) = self.certificate_orders.get().cloned() {
+            // The administrator may just have fixed the cause of a failed ACME order.
+            tokio::spawn(async move { orders.retry_now().await });
+        }
+        Ok(result)
+    }
+
+    /// Applies the site settings over the file as it was last loaded.
+    pub(super) fn reload_site_settings(&self, stored: StoredSettings) -> AppliedSettings {
+        self.settings.change(|settings| {
+            let logged = settings.refused.clone();
+            settings.follow(stored, |new| {
+                self.apply_config(new, false)?;
+                Ok(awaiting_restart(&self.config.read(), new))
+            });
+            for (names, why) in settings.refused.iter().filter(|it| !logged.contains(it)) {
+                warn!(?names, why, "cannot apply these site settings; keeping their old values");
+            }
+            settings.clone()
+        })
+    }
+
+    /// Puts the reloadable settings of `new` in force. A failure changes nothing.
+    fn apply_config(&self, new: &Config, read_certificates: bool) -> Result<ReloadResult, String> {
         let orders_certificates = self.certificate_orders.get().is_some() && new.acme.is_some();
         let certificates = match &self.tls {
+            Some(_) if !read_certificates => None,
             Some(_) if !new.tls.certificate.is_empty() || orders_certificates => {
-                Some(tls::load(&new).map_err(|error| error.to_string())?)
+                Some(tls::load(new).map_err(|error| error.to_string())?)
             }
             _ => None,
         };
+        let changes_ldap = self.config.read().ldap != new.ldap;
+        let ldap = new.ldap.as_ref().filter(|_| changes_ldap).map(LdapSource::open).transpose()?;
         let mut config = self.config.write();
-        let (mut live, mut needs_restart) = differences(&config, &new);
+        let (mut live, mut needs_restart) = differences(&config, new);
 
-        let merged = in_force(&config, &new, certificates.is_some());
+        let merged = in_force(&config, new, certificates.is_some());
         // A larger size limit is deferred until the memory that it needs is available.
         let waits = merged.smtp.message_size_max != new.smtp.message_size_max;
         needs_restart.extend(live.extract_if(.., |name| waits && name == MESSAGE_SIZE_MAX));
@@ -53,7 +100,7 @@ impl RunningServer {
         }
         self.log.set_level(merged.log.level)?;
         let is_of_smtp = |name: &&String| {
-            ["smtp.", "smtp_client", "submission.", "rewrite", "relay"]
+            ["smtp.", "smtp_client", "submission.", "rewrite", "relay", "filter.trusted"]
                 .iter()
                 .any(|of| name.starts_with(of))
         };
@@ -63,6 +110,19 @@ impl RunningServer {
                 limiter.set_uncounted(super::settings::mail_servers(&merged));
             }
         }
+        if let Some(filter) = &self.filter {
+            filter.set_config(merged.filter.clone());
+            filter.hooks().set_size_max(merged.smtp.message_size_max.as_usize());
+        }
+        self.trainer.set_ham_delay(merged.filter.ham_delay.map(|delay| delay.0));
+        self.sieve.set_config(merged.sieve.clone());
+        if let Some(delivery) = &self.sieve_delivery {
+            delivery.store().set_config(merged.sieve.clone());
+        }
+        if changes_ldap {
+            self.ldap.install(&merged, ldap, Some(Timestamp::now()));
+        }
+        self.message_size_max.store(merged.smtp.message_size_max.0, Ordering::Relaxed);
         self.acceptors.mail_access.reload(&merged.imap);
         self.throttle.set_trusted_networks(networks(&merged.login.trusted));
         if live.iter().any(|name| name.starts_with("backup.")) {
@@ -71,18 +131,13 @@ impl RunningServer {
         reloaded.extend(live.into_iter().filter(|name| name != "tls.certificate"));
         *config = merged;
         info!(?reloaded, ?needs_restart, ?without_effect, "reloaded");
-        log_expiring_certificates(&self.expiries());
-        if let Some(orders) = self.certificate_orders.get().cloned() {
-            // The administrator may just have fixed the cause of a failed ACME order.
-            tokio::spawn(async move { orders.retry_now().await });
-        }
         Ok(ReloadResult { reloaded, needs_restart, without_effect })
     }
 }
 
 /// Effective configuration after a reload: new values for reloadable settings, and old values for
 /// the others until a restart. The next reload again reports those settings as needing a restart.
-fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
+pub(super) fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
     let mut merged = old.clone();
     if certificates {
         merged.tls = new.tls.clone();
@@ -95,6 +150,25 @@ fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
         merged.smtp.message_size_max = old.smtp.message_size_max;
     }
     merged
+}
+
+/// Names of the settings that this node uses, and whose values in `new` are not in force.
+pub(super) fn awaiting_restart(running: &Config, new: &Config) -> Vec<String> {
+    let (live, others) = differences(running, new);
+    let mut names = [live, others].concat();
+    for table in SettingTable::all() {
+        if names.iter().any(|name| name == table.name) {
+            // The whole table was added or removed.
+            names.retain(|name| !name.starts_with(&format!("{}.", table.name)));
+        }
+        for setting in &table.settings {
+            if setting.must_agree.is_some_and(|scope| !scope.includes(new)) {
+                names.retain(|name| *name != table.name_of(setting));
+            }
+        }
+    }
+    names.sort();
+    names
 }
 
 /// Names of the changed settings, split into those that can be reloaded and those that cannot.
@@ -157,6 +231,15 @@ mod tests {
         assert_eq!(restart, ["listen.pop3"]);
     }
 
+    #[test]
+    fn restart_is_awaited_only_by_nodes_that_use_the_setting() {
+        let (mut old, mut new) = (config(""), config("[imap]\ncomment = 'a'"));
+        assert_eq!(awaiting_restart(&old, &new), ["imap.comment"]);
+        old.roles = vec![mailrook_types::NodeRole::Store];
+        new.roles.clone_from(&old.roles);
+        assert_eq!(awaiting_restart(&old, &new), [""; 0]);
+    }
+
     /// Settings that need a restart keep their values, and all others follow the file.
     #[test]
     fn only_what_is_live_comes_into_force() {
@@ -174,6 +257,17 @@ mod tests {
              rate_max = \"1MB\"\ns3_endpoint = \"http://[::1]:1\"\ns3_region = \"r\"\ns3_access_key = \"a\"\ns3_secret_key_file = \"f\"\n\
              s3_virtual_hosted = true\ns3_ca_file = \"c\"\n",
         );
+        let more = config(
+            "[filter]\nenabled = false\ntrusted = []\nspam_threshold = 6.0\nreject_threshold = 9.0\nforward_spam = true\n\
+             dmarc = 'score'\nforwarders = ['a.test']\ngreylist = 'all'\ngreylist_delay = '1s'\ngreylist_retry_within = '2h'\n\
+             greylist_keep = '1d'\nearly_talkers = 'score'\ngreeting_pause = '0s'\nham_delay = '0s'\n\
+             [[filter.list]]\nzone = 'bl.test'\npoints = 1.0\n\
+             [sieve]\nscript_size_max = '1KiB'\nscripts_max = 1\nactions_max = 1\nredirects_max = 1\n\
+             recipients_per_hour = 1\nremote_forwarding = false\ntime_zone = 'Asia/Tokyo'\n\
+             [ldap]\nurls = ['ldaps://l.test']\npreset = 'openldap'\nbind_dn = 'cn=a'\nbind_password_file = 'p'\n\
+             base_dn = 'dc=a'\nca_file = 'c'\ngroup_domain = 'g.test'\n",
+        );
+        (new.filter, new.sieve, new.ldap) = (more.filter, more.sieve, more.ldap);
         // A file cannot have it beside an access key.
         new.backup.s3_instance_role = true;
         new.store.create = false;
@@ -247,7 +341,7 @@ mod tests {
                 let full = match table.as_str() {
                     "" => name.to_owned(),
                     "tls.certificate" => continue,
-                    "rewrite" | "relay" | "smtp_client" => table.clone(),
+                    "rewrite" | "relay" | "smtp_client" | "filter.list" => table.clone(),
                     table => format!("{table}.{name}"),
                 };
                 let restarts = table_restarts || comment.contains("(restart)");

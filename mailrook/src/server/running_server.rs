@@ -2,10 +2,9 @@
 
 use std::{
     collections::BTreeMap,
-    path::PathBuf,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -21,7 +20,7 @@ use mailrook_admin_cluster::{
     ClusterAdministration, ClusterSessions, FeatureLevelUpgrade, LocalNode, ScrubService,
     erase_deleted,
 };
-use mailrook_admin_host::{AdminError, BackupHost, MigrationHost, SessionHost};
+use mailrook_admin_host::{AdminError, BackupHost, MigrationHost, SessionHost, SiteSettingsHost};
 use mailrook_admin_server::{ClusterHost, ExaminationInput, NodeAddresses, PublicSite, ServerHost};
 use mailrook_backup_service::BackupService;
 use mailrook_budget::PoolUsage;
@@ -55,6 +54,7 @@ use super::{
     early_listeners::EarlyListeners,
     failed_logins, filter,
     health::{Freshness, HealthMetrics},
+    site_settings::NodeSettings,
     store::StoreServices,
     verdict_counters::VerdictCounters,
     web,
@@ -68,7 +68,10 @@ const CLOSE_MAX: Duration = Duration::from_secs(120);
 /// State of the running server.
 pub struct RunningServer {
     pub(super) config: RwLock<Config>,
-    pub(super) config_path: PathBuf,
+    /// Sources of the configuration: the file, and the site settings.
+    pub(super) settings: Arc<NodeSettings>,
+    /// Value of `smtp.message_size_max`, for JMAP.
+    pub(super) message_size_max: Arc<AtomicU64>,
     pub(super) listeners: Arc<EarlyListeners>,
     pub(super) log: LogHandle,
     pub(super) tls: Option<TlsAcceptor>,
@@ -101,8 +104,9 @@ pub struct RunningServer {
     pub(super) backups: Arc<BackupService>,
     /// Migrations from external back ends.
     pub(super) migrations: Arc<MigrationService>,
-    /// Sync of accounts from LDAP; `None` without `[ldap]`.
-    pub(super) account_sync: Option<Arc<SyncService>>,
+    pub(super) ldap: Arc<super::ldap::Ldap>,
+    pub(super) sieve: mailrook_sieve_store::SieveStore,
+    pub(super) trainer: mailrook_bayes::JunkTrainer,
     /// Verification of passwords that are held by LDAP or an external back end.
     pub(super) foreign_passwords: Arc<mailrook_auth::ForeignPasswords>,
     /// Service that scrubs this node's replicas to detect corruption.
@@ -234,7 +238,7 @@ impl RunningServer {
         self.stall_log.add_figures(page, server.registry());
         self.backups.add_metrics(page);
         self.migrations.add_metrics(page);
-        if let Some(sync) = &self.account_sync {
+        if let Some(sync) = self.ldap.sync() {
             sync.add_metrics(page);
         }
         super::ldap::add_login_metrics(page, &self.foreign_passwords);
@@ -341,6 +345,19 @@ impl RunningServer {
             "disk_free_bytes",
             "Free space on the data directory's file system.",
             status.disk_free_bytes,
+        );
+        let usage = status.disk_usage.iter();
+        page.add(
+            MetricKind::Gauge,
+            "disk_used_ratio",
+            "Used part of the data directory's file system, including the reserve.",
+            usage.clone().map(|it| (Vec::new(), it.used_bytes as f64 / it.total_bytes as f64)),
+        );
+        page.add(
+            MetricKind::Gauge,
+            "disk_days_left",
+            "Days until the disk is full at the last week's growth; absent without growth or history.",
+            usage.filter_map(|usage| Some((Vec::new(), usage.days_left?))),
         );
         page.one(
             MetricKind::Gauge,
@@ -510,6 +527,10 @@ impl ServerHost for RunningServer {
         RunningServer::reload(self)
     }
 
+    fn site_settings(&self) -> Option<&dyn SiteSettingsHost> {
+        Some(self)
+    }
+
     fn clear_errors(&self) {
         self.log.errors.clear();
     }
@@ -540,7 +561,7 @@ impl ServerHost for RunningServer {
     }
 
     fn account_sync(&self) -> Option<Arc<SyncService>> {
-        self.account_sync.clone()
+        self.ldap.sync()
     }
 
     fn folder_restore(&self) -> Option<Arc<dyn mailrook_admin_host::FolderRestoreHost>> {

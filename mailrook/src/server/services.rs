@@ -1,4 +1,4 @@
-//! Second step of startup: opens the store, and the services that sessions and jobs share.
+//! Second step of startup: the services on top of the store that sessions and jobs share.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use mailrook_types::NodeRole;
 use murder_proxy::ExternalBackends;
 
 use super::{
-    StartOptions, bootstrap::Bootstrap, logins, outgoing::OutgoingMail, store::StoreServices,
+    ldap::LdapSource, logins, outgoing::OutgoingMail, site_settings::NodeSettings,
+    store::StoreServices,
 };
 
 /// Maximum number of CPU-bound tasks (password hashing, message preparation) waiting for a core. At
@@ -24,6 +25,8 @@ const WAITING_MAX: usize = 1_000;
 /// The open store, and the services on top of it.
 pub(super) struct Services {
     pub store: Arc<StoreServices>,
+    pub settings: Arc<NodeSettings>,
+    pub ldap: Option<LdapSource>,
     /// Account directory, with a cache.
     pub directory: Arc<dyn AccountDirectory>,
     pub mailstore: Arc<dyn Mailstore>,
@@ -42,17 +45,17 @@ pub(super) struct Services {
 }
 
 impl Services {
-    /// Opens the store, which may wait for other nodes, and starts the outbound queue.
-    pub async fn open(options: &StartOptions, bootstrap: &Bootstrap) -> Result<Services, String> {
-        let config = &options.config;
-        let dns = resolver(config)?;
-        let backoff = bootstrap.crash_record.crashes().leader_backoff();
-        let store =
-            StoreServices::open(config, options.plant, options.levels, backoff, &bootstrap.status)
-                .await?;
+    /// Creates the services from the effective configuration, and starts the outbound queue.
+    pub async fn open(
+        config: &Config,
+        store: Arc<StoreServices>,
+        settings: Arc<NodeSettings>,
+        dns: Option<Arc<dyn Resolve>>,
+    ) -> Result<Services, String> {
+        let ldap = config.ldap.as_ref().map(LdapSource::open).transpose()?;
         let client = store.client.clone();
         let backends = Arc::<ExternalBackends>::default();
-        let logins = logins::open(config, &client, &backends, bootstrap.ldap.as_ref()).await?;
+        let logins = logins::open(config, &client, &backends).await?;
         let tables: Arc<dyn SharedTables> = Arc::new(client.clone());
         let recorder = Recorder::start(
             &config.cluster.name,
@@ -76,7 +79,9 @@ impl Services {
             trainer.stop().await;
         }
         Ok(Services {
-            store: Arc::new(store),
+            store,
+            settings,
+            ldap,
             directory,
             mailstore,
             tables,
@@ -107,7 +112,7 @@ pub(super) fn hashing_pool(hash_memory: u64) -> BlockingPool {
 }
 
 /// DNS resolver with a cache shared by all components; `None` on nodes that accept no mail.
-fn resolver(config: &Config) -> Result<Option<Arc<dyn Resolve>>, String> {
+pub(super) fn resolver(config: &Config) -> Result<Option<Arc<dyn Resolve>>, String> {
     let is_front = config.has_role(NodeRole::Front);
     let open = || open_resolver(config.dns.resolver_settings(), config.dns.validation());
     let opened = is_front.then(open).transpose();

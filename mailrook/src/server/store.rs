@@ -17,7 +17,7 @@ use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
     ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions, RestoredPart,
 };
-use mailrook_config::{AutoSize, ByteSize, Config};
+use mailrook_config::{AutoSize, ByteSize, Config, SiteSettings};
 use mailrook_control::{
     AccountMoveMetrics, ControlService, NodeConfig, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, RepairService,
@@ -25,6 +25,7 @@ use mailrook_control::{
 use mailrook_formation::FormationService;
 use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
+use mailrook_site_settings::StoredSettings;
 use mailrook_store_api::{
     AccountDirectory as _, DirectoryCalls as _, StoreError,
     meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_command, meta_query},
@@ -34,11 +35,12 @@ use mailrook_store_client::{
     state_machine_factory,
 };
 use mailrook_transport::{ClusterNetwork, SingleNodeNetwork, TlsNetwork};
-use mailrook_types::{NodeRole, ShardId, feature::PREVIOUS_RELEASE};
+use mailrook_types::{Feature, NodeRole, ShardId, feature::PREVIOUS_RELEASE};
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::{info, warn};
 
 use super::{
+    StartOptions,
     cluster_links::ClusterLinks,
     formation::{converge, node_setup},
     random,
@@ -138,19 +140,17 @@ impl StoreServices {
     /// # Errors
     /// Returns a description of the problem, with a remedy.
     pub async fn open(
-        config: &Config,
-        plant: Option<FaultInjection>,
-        levels: FeatureLevels,
+        options: &StartOptions,
         leader_backoff: Duration,
         starting: &StartupStatus,
     ) -> Result<StoreServices, String> {
+        let (config, plant, levels) = (&options.config, options.plant, options.levels);
         let dir = config.store_dir();
         let is_missing = !dir.join(FORMAT).exists();
         if is_missing {
             RestoredPart::check_no_restore(&dir).map_err(|error| error.to_string())?;
         }
-        let is_new = config.cluster.listen.is_empty() && is_missing;
-        if is_new {
+        if is_missing && (config.cluster.listen.is_empty() || !config.store.create) {
             check_new(config)?;
         }
         let at_fault =
@@ -177,9 +177,9 @@ impl StoreServices {
             },
         };
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
-        let pool = mailrook_store_api::Mailstore::memory_pool(&client);
-        pool.set_total(config.message_memory().0);
-        pool.set_staging(config.staging_memory().0);
+        if links.as_ref().is_none_or(|links| is_founder(links, &node)) {
+            found_site(options, &client).await.map_err(with_remedy)?;
+        }
         let deadline = LOOK_MAX;
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
         let member = member(config, levels);
@@ -193,6 +193,7 @@ impl StoreServices {
             network,
             level_max: levels.highest,
         };
+        store.size_memory_pool(config);
         super::search_dump::load(&store, &dir).await;
         store.wait_for_directory(starting).await?;
         super::clock::publish(&store);
@@ -203,6 +204,26 @@ impl StoreServices {
         store.announce_first_shards().await?;
         store.finish_forming(&node_setup(config, levels), starting).await?;
         Ok(store)
+    }
+
+    /// Sizes the pool for messages in transit, which depends on the size limits.
+    pub fn size_memory_pool(&self, config: &Config) {
+        let pool = mailrook_store_api::Mailstore::memory_pool(&self.client);
+        pool.set_total(config.message_memory().0);
+        pool.set_staging(config.staging_memory().0);
+    }
+
+    /// Reads the site settings, and waits again if the directory has lost its quorum.
+    pub async fn read_site_settings(
+        &self,
+        starting: &StartupStatus,
+    ) -> Result<StoredSettings, String> {
+        loop {
+            match StoredSettings::read(&self.client).await {
+                Err(StoreError::Unavailable(_)) => self.wait_for_directory(starting).await?,
+                read => return read.map_err(|error| error.to_string()),
+            }
+        }
     }
 
     /// Handles for the services that use the open store.
@@ -376,6 +397,28 @@ impl ClusterServices {
             reached,
         }
     }
+}
+
+/// True until the controller has stored the first CA. The directory then needs no other node.
+fn is_founder(links: &ClusterLinks, node: &Node) -> bool {
+    links.credentials.files().first_ca().is_ok_and(|ca| ca.is_some())
+        && node.group(ShardId::META).is_some_and(|meta| meta.status().voters == [node.node_id().0])
+}
+
+/// Stores the safe values in a new directory, except those that the node sets itself, and turns
+/// automatic rebalancing on. A throwaway server keeps the defaults: its mail comes from this machine.
+async fn found_site(options: &StartOptions, client: &StoreClient) -> Result<(), StoreError> {
+    if options.keep_root || options.levels.highest < Feature::SiteSettings.level() {
+        return Ok(());
+    }
+    let (mut values, own) = (SiteSettings::for_new_site(), options.source.origins());
+    values.retain(|name| !own.contains_key(name));
+    if StoredSettings::found(client, values).await? {
+        for command in mailrook_admin_server::auto_rebalance_founding() {
+            client.command(command).await?;
+        }
+    }
+    Ok(())
 }
 
 fn with_remedy(error: StoreError) -> String {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::Parser;
-use mailrook_config::{Config, LogFormat, LogLevel};
+use mailrook_config::{Config, ConfigSource, LogFormat, LogLevel};
 use mailrook_control::FEATURE_LEVELS;
 use mailrook_test_dns::TestDnsServer;
 use mailrook_web::HealthSource;
@@ -60,7 +60,7 @@ async fn crash_a_job(folder: &Path) {
     fs::write(&config_path, config).unwrap();
     let options = StartOptions {
         config: Config::load(&config_path).unwrap(),
-        config_path: config_path.clone(),
+        source: ConfigSource::load(&config_path).unwrap(),
         log: logging::start(LogLevel::Warn, LogFormat::Text).unwrap(),
         keep_root: true,
         plant: None,

@@ -12,7 +12,7 @@ use mailrook_test_wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::harness::{HeldPorts, mailrook, outcome, try_http, wait};
+use crate::harness::{HeldPorts, TRUSTED, mailrook, outcome, try_http, wait};
 
 /// Timeout of a debug build on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -156,6 +156,10 @@ impl Node {
         if !self.environment.is_empty() {
             // Only throwaway servers accept these variables.
             command.arg("--keep-root");
+        }
+        // A new site would filter the tests' mail, which comes from loopback.
+        if !fs::read_to_string(&self.config).unwrap().contains("trusted = ") {
+            command.env(TRUSTED.0, TRUSTED.1);
         }
         command.envs(self.environment.iter().copied());
         let log = fs::File::create(self.config.with_extension("log")).unwrap();

@@ -82,6 +82,7 @@ fn acme_certificate_is_obtained_renewed_and_kept_across_restart() {
     fs::write(&config, format!("{text}{dns}{left_by_certbot}")).unwrap();
     let start = || {
         let mut command = mailrook(&["serve", "--config"]);
+        command.envs([crate::harness::TRUSTED]);
         Server(command.arg(&config).stderr(Stdio::null()).spawn().unwrap())
     };
     let server = start();

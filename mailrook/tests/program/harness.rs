@@ -19,6 +19,9 @@ use tokio::runtime::Runtime;
 /// Timeout of a debug build on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Variable that keeps the default of `filter.trusted` at a new site.
+pub const TRUSTED: (&str, &str) = ("MAILROOK__FILTER__TRUSTED", "127.0.0.0/8,::1/128");
+
 /// Command of the program, without variables of this shell.
 pub fn mailrook(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mailrook"));

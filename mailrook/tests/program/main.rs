@@ -64,6 +64,7 @@ mod sessions;
 mod setup;
 mod sieve_commands;
 mod sieve_dry_run;
+mod site_startup;
 mod sites;
 mod spam_reports;
 mod start_pages;

@@ -1,13 +1,18 @@
 //! A reload changes certificates and settings, and disconnects no session.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{BufRead, BufReader},
+    net::TcpListener,
+    time::{Duration, Instant},
+};
 
+use mailrook_test_dns::TestDnsServer;
 use mailrook_test_wait::wait_until;
 use rustix::process::Signal;
 
 use crate::{
-    by_hand::TIMEOUT,
-    harness::{Dev, Session, mailrook, outcome},
+    by_hand::{Machines, Node, TIMEOUT},
+    harness::{Dev, Session, failing_dns, mailrook, outcome},
 };
 
 fn edit(dev: &Dev, from: &str, to: &str) {
@@ -69,6 +74,77 @@ fn reload_applies_live_settings_but_not_those_that_need_a_restart() {
     let refused = fresh.ask("MAIL FROM:<a@b.test> SIZE=2000000");
     assert!(refused.starts_with("552 "), "{refused}");
     assert!(before.ask("NOOP").starts_with("250 "));
+}
+
+/// Starts a node with these tables and the account a@example.test.
+fn start_with(machines: &mut Machines, tables: &str) {
+    machines.nodes[0].configure(tables);
+    machines.start(1);
+    machines.nodes[0].done(&["domain", "add", "example.test"]);
+    let add = ["account", "add", "a@example.test", "--password-stdin"];
+    assert_eq!(machines.nodes[0].run_typing(&add, "correct-horse-battery").0, 0);
+}
+
+/// Sends a message from spam.test, without waiting for the last reply.
+fn send(node: &Node) -> Session {
+    let (mut session, _) = Session::open(node.port("smtp"));
+    for line in ["EHLO spam.test", "MAIL FROM:<b@spam.test>", "RCPT TO:<a@example.test>", "DATA"] {
+        assert!(session.ask(line).starts_with(['2', '3']), "{line}");
+    }
+    session.send("From: b@spam.test\r\n\r\nHello\r\n.");
+    session
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reload_applies_a_blocklist_and_a_sieve_limit() {
+    let dns = TestDnsServer::start().await.unwrap();
+    dns.add_records("spam.test A 192.0.2.1\nspam.test.s3cr3t.dbl.test A 127.0.0.2");
+    let mut machines = Machines::new(1);
+    start_with(&mut machines, &format!("[dns]\nservers = ['{}']\ndnssec = 'off'\n", dns.address()));
+    let (node, script) = (&machines.nodes[0], machines.data("script"));
+    std::fs::write(&script, "keep;").unwrap();
+    let put =
+        |name| ["sieve", "put", "--account", "a@example.test", name, script.to_str().unwrap()];
+    node.done(&put("first"));
+
+    node.configure(
+        "[sieve]\nscripts_max = 1\n[filter]\ntrusted = []\ngreylist = 'never'\ngreeting_pause = '0s'\n\
+         [[filter.list]]\nzone = 's3cr3t.dbl.test'\nof = 'domain'\npoints = 0.5\n",
+    );
+    assert!(!node.done(&["reload"]).contains("restart"));
+    node.refused(&put("second"));
+    assert!(send(node).line().starts_with("250 "));
+    let (mut imap, _) = Session::open(node.port("imap"));
+    imap.tagged("a", "LOGIN a@example.test correct-horse-battery");
+    let mut stored = String::new();
+    for mailbox in ["INBOX", "Junk"] {
+        imap.tagged("a", &format!("SELECT {mailbox}"));
+        stored += &imap.tagged("a", "UID FETCH 1:* BODY[HEADER]");
+    }
+    assert!(stored.contains("LISTED_DBL_TEST=0.5"), "{stored}");
+    assert!(!(stored + &node.log()).to_lowercase().contains("s3cr3t"));
+}
+
+#[test]
+fn changed_secret_is_in_use_when_reload_returns() {
+    let (mut machines, rspamd) = (Machines::new(1), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (file, address) = (machines.data("password"), rspamd.local_addr().unwrap());
+    std::fs::write(&file, "old").unwrap();
+    let hook =
+        format!("[[hook]]\nkind = 'rspamd'\naddress = '{address}'\npassword_file = {file:?}");
+    start_with(
+        &mut machines,
+        &format!("{}[filter]\ntrusted = []\nenabled = false\n{hook}", failing_dns()),
+    );
+    let node = &machines.nodes[0];
+    std::fs::write(&file, "").unwrap();
+    assert!(node.refused(&["reload"]).contains("password cannot be reloaded"));
+    std::fs::write(&file, "new").unwrap();
+    node.done(&["reload"]);
+    let _session = send(node);
+    let request = BufReader::new(rspamd.accept().unwrap().0).lines();
+    let mut header = request.map(|line| line.unwrap().to_lowercase());
+    assert_eq!(header.find(|line| line.starts_with("password:")).unwrap(), "password: new");
 }
 
 #[test]

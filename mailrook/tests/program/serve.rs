@@ -244,6 +244,7 @@ fn systemd_socket_activation_serves_smtp() {
             "--fdname=mx",
             env!("CARGO_BIN_EXE_mailrook"),
         ])
+        .envs([crate::harness::TRUSTED])
         .args(["serve", "--config"])
         .arg(&config)
         .stdin(Stdio::null())

@@ -297,6 +297,11 @@ impl Node {
         self.serve(index, &[])
     }
 
+    /// Starts a node that [`Node::kill_node`] has killed.
+    pub fn start_node(&mut self, index: usize) -> io::Result<()> {
+        self.serve(index, &[])
+    }
+
     /// Appends `settings` to every node's configuration, restarts the nodes, and waits until they
     /// are ready. They then run without `mailrook dev`, which would write the configuration anew.
     pub fn restart_with(&mut self, settings: &str) -> io::Result<()> {

@@ -47,7 +47,7 @@ pub(super) fn fetch_directory(
         let targets = known.targets.iter().map(Address::to_lowercase);
         (known.alias.to_lowercase(), Vec::from_iter(targets))
     });
-    let config = context.config().ok();
+    let config = context.effective_config().ok().map(|effective| effective.config);
     Ok(Directory {
         domains: domains.collect(),
         delimiters: context.ask_all(crate::delimiter::fetch)?,

@@ -38,7 +38,7 @@ const TOPICS: &[(&str, &[Row])] = &[
             ("setup, dev", "Set up this machine; run a throwaway test server"),
             ("serve, reload, stop", "Run the server; reload its settings; stop it"),
             ("status, doctor", "Show server status; check DNS, ports and health"),
-            ("config, certificate", "Check the configuration; renew ACME certificates"),
+            ("config, certificate", "Show and change settings; renew ACME certificates"),
             ("cluster, node", "Settings, account moves, virtual IPs; membership"),
             ("admin, audit", "Administrators and API tokens; the audit log"),
             ("completion, man", "Shell completion scripts; man pages"),

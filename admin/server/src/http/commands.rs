@@ -7,6 +7,7 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use futures::future::BoxFuture;
 use mailrook_admin_api::{AdminReply, AdminRequest, OperationError, RestoreBatch};
 use mailrook_migrate_mailbox::{MailError, MailRequest, response_error};
 use tokio::time::timeout;
@@ -218,7 +219,14 @@ async fn run(
     request: AdminRequest,
 ) -> Result<AdminReply, AdminError> {
     let deadline = request.deadline();
-    let handling = Box::pin(entry_point.handle_for(person, caller.account, &caller.grant, request));
+    let handling: BoxFuture<'_, _> = match (&caller.peer, request) {
+        (Peer::Unix { .. }, AdminRequest::Settings(request)) => {
+            Box::pin(entry_point.socket_settings(request))
+        }
+        (_, request) => {
+            Box::pin(entry_point.handle_for(person, caller.account, &caller.grant, request))
+        }
+    };
     match deadline {
         None => handling.await,
         Some(deadline) => timeout(deadline, handling)

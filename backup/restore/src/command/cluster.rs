@@ -8,6 +8,8 @@ use mailrook_backup::BackupReader;
 use mailrook_cluster::{DataDirImport, Node, RestoredPart, import_folder};
 use mailrook_config::Config;
 use mailrook_control::NodeCredentialFiles;
+use mailrook_site_settings::StoredSettings;
+use mailrook_store_api::meta::meta_query;
 use mailrook_types::{NodeRole, ShardId, Timestamp};
 use serde_json::json;
 
@@ -16,7 +18,7 @@ use super::{
 };
 use crate::{
     account_state::{AccountState, DirectoryState},
-    cluster_import::{HeldJob, held_jobs, import_cluster, records_hold_reasons},
+    cluster_import::{HeldJob, held_jobs, import_cluster, read_directory, records_hold_reasons},
     cluster_part::ClusterPart,
     error::{RestoreError, failed},
     repository::RepositorySource,
@@ -125,6 +127,7 @@ fn restore(
     source.warn_if_short(context);
     let (held, held_count) = held_jobs(&import, HELD_SHOWN)?;
     let has_reasons = records_hold_reasons(&import)?;
+    let files = settings_files(&import)?;
     let restored = match losses.is_empty() {
         true => 0,
         false => count_messages(&import)?,
@@ -146,19 +149,43 @@ fn restore(
         "held_jobs": held_count,
         "held": jobs,
         "not_restored": losses,
+        "needed_files": Vec::from_iter(files.iter().map(|(key, path)| json!({ "setting": key, "path": path }))),
     });
     context.output.print(&reply, || {
         format!(
-            "{} is restored as it was {}{}. {}{}{}",
+            "{} is restored as it was {}{}. {}{}{}{}",
             plan.subject(),
             source.target_time_text(),
             if losses.is_empty() { "" } else { ", except for the losses below" },
             plan.next_steps(config, context),
+            files_text(&files),
             held_text(&held, held_count, has_reasons),
             losses.text()
         )
     });
     Ok(losses.check(restored, false)?)
+}
+
+/// Lists the files that the restored site settings name, each with its key.
+fn settings_files(import: &DataDirImport) -> Result<Vec<(String, String)>, CliError> {
+    let Some(meta) = import.group(ShardId::META) else {
+        return Ok(Vec::new());
+    };
+    let stored = read_directory(meta, meta_query::setting(StoredSettings::NAME.to_owned()));
+    let stored = stored.map_err(refused)?.map(|json| serde_json::from_slice(&json));
+    let stored: StoredSettings = stored.transpose().map_err(refused)?.unwrap_or_default();
+    Ok(stored.values.files())
+}
+
+fn files_text(files: &[(String, String)]) -> String {
+    let lines = String::from_iter(files.iter().map(|(key, path)| format!("  {path} ({key})\n")));
+    match lines.is_empty() {
+        true => lines,
+        false => format!(
+            "\nThe site settings need these files, which are not in the backup. Put them on each \
+             node before you start it:\n{lines}"
+        ),
+    }
 }
 
 /// Counts the messages in all mailboxes of the restored cluster.

@@ -86,7 +86,7 @@ impl RunningServer {
         let failure = sieve.and_then(|sieve| sieve.shared_script_failure());
         problems.extend(failure.map(|failure| failing_script(host, &failure)));
         problems.extend(self.acceptors.backends.problems(host));
-        problems.extend((self.account_sync.iter()).flat_map(|sync| sync.problems(host)));
+        problems.extend(self.ldap.sync().iter().flat_map(|sync| sync.problems(host)));
         problems.extend(self.health_metrics.logins.problems());
         let refused = self.foreign_passwords.users_refused_by_ldap();
         problems.extend(refused.map(|count| refused_ldap_users(host, count)));
@@ -116,6 +116,7 @@ impl RunningServer {
         problems.extend(self.spf_standby.as_ref().and_then(|standby| standby.problem(host)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
+        problems.extend(self.settings.applied().problems(&self.config.read()));
         problems.extend(self.unusable_files.read().clone());
         problems.extend(self.quarantine_reminder.read().clone());
         problems.extend(self.local_node().iter().flat_map(link_problems));

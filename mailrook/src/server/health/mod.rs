@@ -101,7 +101,7 @@ impl RunningServer {
             },
             async {
                 let client = &store.as_ref()?.looking;
-                let status = fetch_status(client, client, self.account_sync.is_some());
+                let status = fetch_status(client, client, self.ldap.sync().is_some());
                 status.await.ok().flatten()
             },
             async { self.upgrade()?.status().await.ok() },
@@ -132,7 +132,11 @@ impl RunningServer {
 
     /// Builds the report that is compared with those of the other nodes.
     pub(super) fn health_report(&self, local: &ServerStatus) -> HealthReport {
-        let mut report = HealthReport::of(local, &self.config.read());
+        let (mut config, settings) = (self.config.read().clone(), self.settings.applied());
+        // These differences are reported with their cause.
+        let overridden = settings.overrides(&config).into_iter().map(|it| it.name);
+        config.cluster.may_differ.extend(overridden.chain(settings.unapplied()));
+        let mut report = HealthReport::of(local, &config);
         let secret_file = self.config.read().cluster.secret_file.clone();
         report.secret_fingerprint = secret_file.as_deref().and_then(secret_fingerprint);
         report.ready_services = self.ready_services();

@@ -27,6 +27,7 @@ EXCLUDED = {
     "migration-check": "connects to a back end",
     "migration-start": "connects to a back end",
     "sending/relay-set": "takes a host",
+    "settings/replace": "takes hosts and paths",
     "doctor": "takes a host, and connects to it",
     "certificate-renew": "connects to a CA",
     "backup-create": "takes a path or URL",

@@ -3,6 +3,7 @@
 import functools
 import imaplib
 import json
+import os
 import smtplib
 import subprocess
 
@@ -36,7 +37,8 @@ def start(recipe=""):
     internet.start()
     run("sh", "-ec", CREATE_CERTIFICATE)
     write("/etc/mailrook/mailrook.toml", CONFIG + recipe)
-    start_daemon("mailrook", "serve", address="/run/mailrook/admin.sock")
+    env = os.environ | {"MAILROOK__FILTER__TRUSTED": "127.0.0.0/8"}
+    start_daemon("mailrook", "serve", address="/run/mailrook/admin.sock", env=env)
     wait_for("the server", is_ready)
     run("mailrook", "domain", "add", "example.org")
     publish_records("example.org")

@@ -84,6 +84,7 @@ def configure_node(address: str) -> None:
         user = "nobody"
         dns.dnssec = "off"
         filter.greylist = "never"
+        filter.trusted = ["127.0.0.0/8"]
         tls.certificate = [{{ chain = "/etc/ssl/sogo/chain.pem", key = "/etc/ssl/sogo/key.pem" }}]
         store = {{ shards = 1, disk_reserve = "0B" }}
         outgoing.route = [{{ domain = "*", host = "{PROVIDER}", port = 25 }}]

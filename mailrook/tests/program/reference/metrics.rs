@@ -37,6 +37,7 @@ const UNSAMPLED_LABELS: &[(&str, &[&str])] = &[
     ("certificate_", &["certificate"]),
     ("clock_offset_", &[]),
     ("commands_replayed_", &["protocol"]),
+    ("disk_days_", &[]),
     ("hook_", &["hook"]),
     ("imap_bad_", &["client"]),
     ("ldap_server_up", &["server"]),

@@ -57,7 +57,7 @@ fn password_change_and_broken_settings_are_noticed() {
         ..SlapdOptions::default()
     })
     .unwrap();
-    let mut site =
+    let site =
         Site::start(1, &(settings(&slapd, "openldap") + "password_cache_lifetime = \"0s\"\n"));
     site.sync();
 
@@ -75,17 +75,23 @@ fn password_change_and_broken_settings_are_noticed() {
     drop((stolen, own));
 
     let typo = "user_filter = \"(objectClass=inetOrgPersn)\"\n";
-    site.node.restart_with(typo).unwrap();
+    let path = &site.node.info().config[0];
+    let config = fs::read_to_string(path).unwrap();
+    let reload = |text: &str| {
+        fs::write(path, text).unwrap();
+        site.run("reload");
+    };
+    reload(&format!("{config}{typo}"));
     site.imap(0, ALICE, "changed").unwrap();
     site.assert_refused(0, "bob", "bob-secret", "UNAVAILABLE");
     site.await_problems(0, |problems| problems.contains("no password can be checked"));
 
-    let path = &site.node.info().config[0];
-    let config = fs::read_to_string(path).unwrap();
-    fs::write(path, config.split_once("[ldap]").unwrap().0).unwrap();
-    site.node.restart_with("").unwrap();
+    reload(config.split_once("[ldap]").unwrap().0);
     site.assert_refused(0, ALICE, "changed", "UNAVAILABLE");
     site.await_problems(0, |problems| problems.contains("has no [ldap] section"));
+
+    reload(&config);
+    site.imap(0, "bob", "bob-secret").unwrap();
 }
 
 type Login = fn(&Site, &str, &str) -> io::Result<()>;

@@ -7,4 +7,5 @@ mod logins;
 mod manual;
 mod outage;
 mod site;
+mod site_settings;
 mod sync;

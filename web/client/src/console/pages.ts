@@ -7,6 +7,7 @@ import { GraphsPage } from "./pages/graphs.tsx";
 import { MigrationsPage } from "./pages/migrations.tsx";
 import { OverviewPage } from "./pages/overview.tsx";
 import { RestorePage } from "./pages/restore.tsx";
+import { SettingsPage } from "./pages/settings.tsx";
 
 export const PAGES: Page[] = [
   { path: "overview", title: "Overview", group: "Monitor", needs: "overview", view: OverviewPage },
@@ -21,5 +22,6 @@ export const PAGES: Page[] = [
     view: AdministratorsPage,
   },
   { path: "restore", title: "Restore", group: "Site", needs: "folder-restore/start", view: RestorePage },
+  { path: "settings", title: "Settings", group: "Site", needs: "settings/list", view: SettingsPage },
   ...EVERYDAY_PAGES,
 ];

@@ -1,0 +1,189 @@
+//! Handlers for the site settings.
+//!
+//! They name the hosts that get the site's passwords, so only the Unix socket may change them.
+
+use std::{collections::BTreeMap, env, time::Duration};
+
+use mailrook_account_sync::{
+    Outcome, Progress, RenameServices, SyncOptions, reconcile, service::has_synced_accounts,
+};
+use mailrook_admin_api::{
+    AccountSyncReport, AdminReply, AdminRequest, NodeSettingsInfo, NodeSettingsResult, Secret,
+    SettingChange, SettingOverrideInfo, SettingsExport, SettingsOutcome, SettingsRequest,
+};
+use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
+use mailrook_config::{Environment, LdapConfig, SiteSettingChange, SiteSettings};
+use mailrook_ldap::LdapClient;
+use mailrook_site_settings::StoredSettings;
+use tokio::time::timeout;
+
+use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Timeout of the trial sync, which leaves the nodes the rest of a request's minute.
+const TRIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Settings that apply to mail that is already queued. Its expiry time is fixed on arrival.
+const OF_QUEUED_MAIL: [&str; 4] =
+    ["outgoing.dane", "outgoing.mta_sts", "outgoing.retry", "outgoing.route"];
+
+impl RequestHandler {
+    /// Handles a request that may have come by any way.
+    pub(crate) async fn list_settings(&self, request: SettingsRequest) -> AdminResult {
+        if request != SettingsRequest::List {
+            return Err(AdminError::Forbidden(
+                "site settings can be changed only on a node's Unix socket, because they decide \
+                 where the site's secrets are sent: run `mailrook config` on a node"
+                    .to_owned(),
+            ));
+        }
+        let masked = StoredSettings::read(&*self.directory).await?.values.masked();
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        Ok(AdminReply::SiteSettings { site_settings: masked.iter().map(owned).collect() })
+    }
+
+    /// Handles a request that came over this node's Unix socket.
+    pub(crate) async fn handle_socket_settings(&self, request: SettingsRequest) -> AdminResult {
+        match request {
+            SettingsRequest::List => self.list_settings(request).await,
+            SettingsRequest::Export => {
+                let StoredSettings { revision, values } =
+                    StoredSettings::read(&*self.directory).await?;
+                let secret = |(name, value): (&str, &str)| (name.into(), Secret::new(value.into()));
+                let names = Environment::of_process().origins().into_iter().map(|(_, name)| name);
+                let read = |name| env::var(&name).ok().map(|value| (name, Secret::new(value)));
+                let variables: BTreeMap<String, Secret> = names.filter_map(read).collect();
+                let values = values.iter().map(secret).collect();
+                let settings_export = Box::new(SettingsExport { revision, values, variables });
+                Ok(AdminReply::SettingsExport { settings_export })
+            }
+            SettingsRequest::Replace { revision, values, dry_run } => {
+                let values = values.into_iter().map(|(name, value)| (name, value.reveal().into()));
+                let new = SiteSettings::from_iter(values);
+                // Errors are logged, and may quote a zone.
+                let outcome = self.replace_settings(revision, &new, dry_run).await;
+                let outcome = outcome.map_err(|error| match error {
+                    AdminError::Refused(why) => AdminError::Refused(new.mask_text(&why)),
+                    AdminError::Invalid(why) => AdminError::Invalid(new.mask_text(&why)),
+                    other => other,
+                })?;
+                Ok(AdminReply::SettingsOutcome { settings_outcome: Box::new(outcome) })
+            }
+        }
+    }
+
+    async fn replace_settings(
+        &self,
+        revision: u64,
+        new: &SiteSettings,
+        dry_run: bool,
+    ) -> Result<SettingsOutcome, AdminError> {
+        let refused = |why: &str| AdminError::Refused(why.to_owned());
+        let outdated = || refused("the site settings have changed meanwhile: repeat the command");
+        let host = self.host.site_settings().ok_or_else(|| refused("this server has no store"))?;
+        let old = StoredSettings::read(&*self.directory).await?;
+        if old.revision != revision {
+            return Err(outdated());
+        }
+        let change = |SiteSettingChange { name, old, new }| SettingChange { name, old, new };
+        let changes = Vec::from_iter(old.values.changes(new).into_iter().map(change));
+        let (mut reports, mut warnings) = (Vec::new(), Vec::new());
+        if dry_run || !changes.is_empty() {
+            reports = host.check(new.clone()).await?;
+        }
+        let refusals = Vec::from_iter(reports.iter().filter_map(|report| match &report.state {
+            NodeSettingsState::Refused(why) => Some(format!("{} refuses: {why}", report.node)),
+            _ => None,
+        }));
+        if !refusals.is_empty() && !changes.is_empty() {
+            return Err(refused(&format!("nothing was changed\n{}", refusals.join("\n"))));
+        }
+        if !dry_run {
+            let stored = StoredSettings::replace(&*self.directory, revision, new.clone()).await?;
+            stored.ok_or_else(outdated)?;
+            // The change is stored, and must reach the audit log whatever the nodes answer.
+            reports = host.apply().await.unwrap_or_else(|error| {
+                let state = NodeSettingsState::Unreachable(error.to_string());
+                vec![NodeSettingsReport { node: "all nodes".into(), state, overrides: Vec::new() }]
+            });
+        } else if !changes.is_empty() {
+            warnings.extend(self.effect_on_queue(&changes).await);
+            if changes.iter().any(|change| change.name.starts_with("ldap."))
+                && let Ok(config) = host.source().config(new)
+            {
+                let (old, new) = (host.running_config().ldap, config.ldap);
+                warnings.extend(Box::pin(self.effect_on_accounts(old, new)).await?);
+            }
+        }
+        let nodes = reports.into_iter().map(|report| node_info(report, new)).collect();
+        Ok(SettingsOutcome { dry_run, changes, warnings, nodes })
+    }
+
+    async fn effect_on_queue(&self, changes: &[SettingChange]) -> Option<String> {
+        let changed = |name: &str| changes.iter().any(|change| change.name == name);
+        let effect = match OF_QUEUED_MAIL.into_iter().find(|name| changed(name)) {
+            Some(name) => format!("the new {name} also applies to them"),
+            None if changed("outgoing.expire_after") => "they keep their expiry times".to_owned(),
+            None => return None,
+        };
+        match self.handle(AdminRequest::QueueSummary { limit: Some(1) }).await {
+            Ok(AdminReply::QueueOverview(queue)) if queue.unreached.is_empty() => {
+                let count = queue.queued_messages;
+                (count > 0).then(|| format!("the queue has messages ({count}), and {effect}"))
+            }
+            _ => Some(format!("the queue may have messages, and {effect}")),
+        }
+    }
+
+    /// Tries a sync with the new settings, on a copy of the directory.
+    async fn effect_on_accounts(
+        &self,
+        old: Option<LdapConfig>,
+        new: Option<LdapConfig>,
+    ) -> Result<Option<String>, AdminError> {
+        if old == new || !has_synced_accounts(&*self.directory).await? {
+            return Ok(None);
+        }
+        let Some(ldap) = new else {
+            let text = "this turns LDAP off: synced accounts stay, but their LDAP passwords stop \
+                        working, and nobody is disabled any more";
+            return Ok(Some(text.to_owned()));
+        };
+        let source = LdapClient::new(&ldap).map_err(AdminError::Refused)?;
+        let group_domain = ldap.group_domain.clone();
+        let options =
+            SyncOptions { dry_run: true, force: true, group_domain, ..Default::default() };
+        let renames = RenameServices::without_migrations(self.mailstore.clone());
+        let (directory, tables, progress) = (&*self.directory, &*self.tables, Progress::default());
+        let trial = reconcile(directory, tables, &renames, &source, &options, &progress);
+        let Ok(report) = timeout(TRIAL_SYNC_TIMEOUT, trial).await else {
+            return Ok(Some("a trial sync timed out, so accounts may be affected".to_owned()));
+        };
+        let is_complete = matches!(report.outcome, Outcome::Completed);
+        let AccountSyncReport { error, counts, .. } = report.into();
+        if !is_complete {
+            let why = error.unwrap_or_default();
+            return Ok(Some(format!("a trial sync failed, so logins may fail too: {why}")));
+        }
+        let count = |(kind, count): (&String, _)| format!("{}: {count}", kind.replace('_', " "));
+        let counts = Vec::from_iter(counts.iter().map(count)).join(", ");
+        Ok((!counts.is_empty()).then(|| format!("the next sync would change accounts ({counts})")))
+    }
+}
+
+fn node_info(report: NodeSettingsReport, settings: &SiteSettings) -> NodeSettingsInfo {
+    let (result, detail) = match report.state {
+        NodeSettingsState::Applied => (NodeSettingsResult::Applied, String::new()),
+        NodeSettingsState::NeedsRestart(keys) => {
+            (NodeSettingsResult::NeedsRestart, keys.join(", "))
+        }
+        NodeSettingsState::Refused(why) => (NodeSettingsResult::Refused, settings.mask_text(&why)),
+        NodeSettingsState::Unreachable(why) => (NodeSettingsResult::Unreachable, why),
+    };
+    let info = |SettingOverride { name, origin, may_differ }| SettingOverrideInfo {
+        name,
+        origin,
+        may_differ,
+    };
+    let overrides = report.overrides.into_iter().map(info).collect();
+    NodeSettingsInfo { node: report.node, result, detail, overrides }
+}
