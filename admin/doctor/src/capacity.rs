@@ -47,7 +47,7 @@ pub(super) fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus
     if !short.is_empty() {
         notes.add(
             Severity::Warning,
-            "No node has room for the replicas that need another disk.",
+            "No node has room for the replicas of a node that is too full or stays down.",
             format!(
                 "Add disk space: {}. Or add a node with `mailrook node token`.",
                 short.join(", ")

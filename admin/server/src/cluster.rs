@@ -165,7 +165,7 @@ impl RequestHandler {
         }
     }
 
-    /// Checks disk space before unreplicated shards are copied, because the planner ignores sizes.
+    /// Checks disk space before unreplicated shards are copied.
     async fn check_first_replication(
         &self,
         asked: &ClusterSettingsChange,
@@ -320,10 +320,13 @@ fn check_disks(now: &ClusterStatus, copies: u8, mail_bytes: u64) -> Result<(), A
         let share = mail_bytes / nodes * u64::from(copies).min(nodes);
         let held = mail_bytes / now.groups.len().max(1) as u64 * node.copies as u64;
         let needed = share.saturating_sub(held);
-        if let Some(free) = node.disk_free_bytes.filter(|free| *free < needed) {
+        // The planner fills no disk beyond 90 %.
+        let room =
+            node.disk.map(|disk| (disk.total_bytes / 10 * 9).saturating_sub(disk.used_bytes));
+        if let Some(free) = room.or(node.disk_free_bytes).filter(|free| *free < needed) {
             return Err(AdminError::Refused(format!(
-                "with {copies} replicas, {} would receive about {} MiB of mail but has {} MiB free, \
-                 and a full disk stops its shards: add nodes first, or use --force if the mail \
+                "with {copies} replicas, {} would receive about {} MiB of mail but has room for {} \
+                 MiB: add nodes first, or use --force if the mail \
                  fits when compressed",
                 node.name,
                 needed >> 20,

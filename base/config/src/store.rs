@@ -30,8 +30,7 @@ settings! {
         /// disk](../guides/operations/disks.md#a-dedicated-disk) is not mounted.
         create: bool = true, boolean, reloadable;
         /// Initial number of shards that accounts are spread over. Read only when the data
-        /// directory is created; a cluster can [add shards](../guides/cluster/nodes.md#shards)
-        /// later.
+        /// directory is created; a cluster [adds shards](../guides/cluster/nodes.md#shards) later.
         shards: u64 = 8, number(1, SHARDS_MAX.into()), on_creation;
         /// Size of the read cache.
         block_cache: ByteSize, size("8MiB", "1TiB"),

@@ -71,7 +71,9 @@ fn resume_moves(
         let holders = candidate_nodes(cluster, &target.replica_nodes, counts);
         let mut extra = group.possible_hosts();
         extra.retain(|id| {
-            let full = cluster.is_full(*id) || cluster.space.exceeds(*id, RESUME_PERCENT);
+            let is_tight = cluster.space.exceeds(*id, RESUME_PERCENT);
+            let full =
+                cluster.is_full(*id) || is_tight && !cluster.space.is_negligible(*shard, *id);
             let has_failed = cluster.capabilities(group, *id).has_failed_tables();
             !target.includes(*id) && cluster.can_keep_replicas(*id) && !full && !has_failed
         });
@@ -94,7 +96,13 @@ fn resume_moves(
             cluster.is_reachable(to.node).then_some((from.node, to.node))
         };
         let found = relief(RELIEF_PERCENT).or_else(balance);
-        if let Some((from, to)) = found.or_else(|| relief(RESUME_PERCENT)).or_else(unmeasured) {
+        // The source of a finished move looks like a target, until its replica is dropped.
+        let is_target = |(_, to): &(NodeId, NodeId)| {
+            group.learner(*to).is_some_and(|learner| !learner.caught_up)
+                || !cluster.space.exceeds(*to, MOVE_PERCENT)
+        };
+        let presumed = || relief(RESUME_PERCENT).or_else(unmeasured).filter(is_target);
+        if let Some((from, to)) = found.or_else(presumed) {
             apply_move(targets, counts, *shard, from, to);
             *incoming.entry(to).or_default() += 1;
         }
@@ -165,12 +173,20 @@ fn best_new_move(
         let holders = candidate_nodes(cluster, &target.replica_nodes, counts);
         let bytes = cluster.space.shard_bytes(*shard);
         for zone in &zones {
-            let open = zone.iter().filter(|(to, room)| bytes < *room && !target.includes(to.node));
+            // The spread over zones is worth a fuller disk, short of one that needs relief.
+            let fits = |to: NodeId, room: u64| {
+                bytes < room
+                    || bytes < cluster.space.room(to, RESUME_PERCENT, planned)
+                    || cluster.space.is_negligible(*shard, to)
+            };
+            let open =
+                zone.iter().filter(|(to, room)| !target.includes(to.node) && fits(to.node, *room));
             for (to, room) in open {
                 let is_roomy = largest < *room;
                 let uneven_min = if is_roomy && evens_out_counts { uneven_min } else { u32::MAX };
-                let found = best_source(&holders, *to, uneven_min)
-                    .map(|(gain, from, to)| (Reverse(gain), *shard, from, to));
+                let found = best_source(&holders, *to, uneven_min).map(|(gain, from, to)| {
+                    ((Reverse(gain.0), bytes >= *room, Reverse(gain.1)), *shard, from, to)
+                });
                 best = best.into_iter().chain(found).min();
                 // The zone's other nodes have more replicas.
                 if is_roomy {

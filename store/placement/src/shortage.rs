@@ -7,6 +7,7 @@ use mailrook_types::{NodeId, ReplicaCapabilities};
 use crate::{
     PlacementGroup,
     cluster_index::ClusterIndex,
+    disk_space::{BytesByNode, REBUILD_PERCENT},
     placement_input::quorum_size,
     target::{TargetPlacement, can_take_replica},
 };
@@ -55,7 +56,22 @@ pub(crate) fn diagnose(
     let mut all: Vec<Shortage> = (target.replica_nodes.iter())
         .filter_map(|id| replica_shortage(cluster, group, target, *id))
         .collect();
-    if target.replica_nodes.len() < cluster.replicas_wanted() {
+    let is_short = target.replica_nodes.len() < cluster.replicas_wanted();
+    let mut too_small = Vec::from_iter(cluster.nodes().map(|node| node.id).filter(|_| is_short));
+    too_small.retain(|id| {
+        let rank = cluster.space.rebuild_rank(group.shard, *id, &BytesByNode::new());
+        cluster.is_eligible(*id) && !target.includes(*id) && rank.is_none()
+    });
+    if !too_small.is_empty() {
+        let names = names(cluster, &too_small);
+        all.push(shortage(
+            format!("another replica would fill {names} beyond {REBUILD_PERCENT} %"),
+            format!(
+                "Enlarge the disk of {names}, or free up space there, for example by moving \
+                 store/quarantine to another disk."
+            ),
+        ));
+    } else if is_short {
         all.push(shortage(
             match target.replica_nodes.len() {
                 1 => "only one node can hold a replica".to_owned(),

@@ -60,7 +60,7 @@ impl RunningMember {
                 "shard {shard} has no intact replica without it: see `mailrook status` on a member, \
                  or bring back its disk"
             ),
-            None if may_hold_mail && absent_for < heal_after => format!(
+            None if may_hold_mail && former.has_store() && absent_for < heal_after => format!(
                 "it has not been unreachable for --heal-after ({} s) yet, and its data may be intact: \
                  check that its disk is mounted. If the data is lost, run `mailrook node replace {} \
                  --keep-secret` on a member to end this wait",

@@ -117,7 +117,17 @@ impl Site {
                 let is_whole = old.len() == 3 && old.iter().all(|id| stays(&self.model, *id));
                 match action {
                     PlacementAction::AddLearner { shard, node } if self.bytes(*shard) > 2 * GB => {
-                        let limit = if is_whole { 70 } else { 90 };
+                        let spreads = old.iter().any(|from| {
+                            let new = old.iter().map(|id| if id == from { *node } else { *id });
+                            self.zone_pairs(&Vec::from_iter(new)) < self.zone_pairs(&old)
+                        });
+                        let limit = if !is_whole {
+                            90
+                        } else if spreads {
+                            78
+                        } else {
+                            70
+                        };
                         assert!(self.percent(*node, self.bytes(*shard)) < limit, "{action:?}");
                     }
                     PlacementAction::ChangeVoters { shard, voters } if is_whole => {
@@ -154,10 +164,12 @@ impl Site {
             for to in fit().filter(|id| !old.contains(id)) {
                 let percent = self.percent(to, bytes);
                 assert!(is_whole || percent >= 90 && !missing.is_empty(), "{shard} fits on {to}");
-                for from in old.iter().filter(|_| is_whole && percent < 70 && bytes > 2 * GB) {
+                for from in old.iter().filter(|_| is_whole && percent < 78 && bytes > 2 * GB) {
                     let new =
                         Vec::from_iter(old.iter().map(|id| if id == from { to } else { *id }));
-                    let is_permitted = self.zone_pairs(&new) <= self.zone_pairs(&old);
+                    assert!(self.zone_pairs(&new) >= self.zone_pairs(&old), "{shard}: {to}");
+                    let is_permitted =
+                        percent < 70 && self.zone_pairs(&new) == self.zone_pairs(&old);
                     assert!(!is_permitted || self.percent(*from, 0) < 80, "{shard}: {from}, {to}");
                 }
             }

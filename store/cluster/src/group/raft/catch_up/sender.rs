@@ -93,12 +93,14 @@ pub(in crate::group::raft) async fn send_differences(
 }
 
 /// True if `to` is a learner in a group that has lost a voter: one is down, or was removed, which
-/// leaves an even number, or only one after a quorum recovery.
+/// leaves an even number, or only one after a quorum recovery. A move has one learner, so a second
+/// one waits for an odd number of voters.
 fn replaces_missing_replica(factory: &ReplicaClientFactory, to: NodeId) -> bool {
-    let (voters, network) = (factory.commits.voters(), &factory.network);
+    let ((voters, learners), network) = (factory.commits.members(), &factory.network);
     let is_down =
         |id: &NodeId| *id != network.node_id() && network.link_state(*id) != LinkState::Up;
     let is_short = match voters.len() {
+        _ if learners > 1 => true,
         1 => factory.replica_state.recovery_count() > 0,
         count => count.is_multiple_of(2) || voters.iter().any(is_down),
     };

@@ -86,7 +86,8 @@ impl Source {
             let source = self.clone();
             let waiting_since = Instant::now();
             let (request, _) = channel.receive::<ReplicaMessage>().await?;
-            limit = next_response_limit(limit, len, waiting_since.elapsed());
+            let idle = waiting_since.elapsed();
+            limit = next_response_limit(limit, len, idle);
             let (started, appends) = (Instant::now(), urgency.log_appends());
             let answer = match request {
                 ReplicaMessage::Compare { space, start, ranges } => {
@@ -126,8 +127,8 @@ impl Source {
             if !is_rebuild {
                 urgency.unless_urgent(traffic.pace(len, read_bytes.saturating_sub(len))).await;
             } else if is_busy {
-                // No rate limit protects this node's users, and the receiver may have none.
-                urgency.unless_urgent(traffic.yield_after(work)).await;
+                // The receiver may have no users. If it has, its pauses count as this node's too.
+                urgency.unless_urgent(traffic.yield_beyond(work, idle)).await;
             }
         }
     }

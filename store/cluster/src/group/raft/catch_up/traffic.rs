@@ -42,9 +42,15 @@ impl CatchUpTraffic {
     /// Pauses after work that competed with mail traffic. The pauses of concurrent transfers are
     /// serialized.
     pub(crate) async fn yield_after(&self, work: Duration) {
+        self.yield_beyond(work, Duration::ZERO).await;
+    }
+
+    /// Like [`Self::yield_after`], less the time for which the transfer has been `idle` anyway.
+    pub(super) async fn yield_beyond(&self, work: Duration, idle: Duration) {
+        let pause = duty_cycle::pause_after(work).saturating_sub(idle);
         let end = {
             let mut resume_at = self.resume_at.lock();
-            *resume_at = Instant::now().max(*resume_at) + duty_cycle::pause_after(work);
+            *resume_at = Instant::now().max(*resume_at) + pause;
             *resume_at
         };
         tokio::time::sleep_until(end).await;

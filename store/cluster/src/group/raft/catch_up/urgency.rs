@@ -39,10 +39,12 @@ impl CommitMonitor {
         CommitMonitor { log: Some(log), ..CommitMonitor::default() }
     }
 
-    /// Returns the group's voters.
-    pub(super) fn voters(&self) -> Vec<NodeId> {
-        self.metrics.get().map_or(Vec::new(), |metrics| {
-            metrics.borrow_watched().membership_config.voter_ids().map(NodeId).collect()
+    /// Returns the group's voters, and its number of learners.
+    pub(super) fn members(&self) -> (Vec<NodeId>, usize) {
+        self.metrics.get().map_or((Vec::new(), 0), |metrics| {
+            let metrics = metrics.borrow_watched();
+            let members = metrics.membership_config.membership();
+            (members.voter_ids().map(NodeId).collect(), members.non_write_voter_ids().count())
         })
     }
 
