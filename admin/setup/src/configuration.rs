@@ -7,8 +7,8 @@ use std::{
 };
 
 use mailrook_config::{
-    self, Config, ConfigError, ConfigProblems, DEFAULT_DATA_DIR, DEFAULT_PATH, DEFAULT_SPOOL,
-    Environment,
+    self, Config, ConfigError, ConfigProblems, ConfigSource, DEFAULT_DATA_DIR, DEFAULT_PATH,
+    DEFAULT_SPOOL, Environment,
 };
 use mailrook_types::Domain;
 
@@ -144,6 +144,11 @@ pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
 
 /// Parses a configuration as the server will, with the overrides of the environment.
 pub fn parse(text: &str, path: &Path) -> Result<Config, ConfigProblems> {
+    Ok(ConfigSource::new(text, path, &Environment::of_process()).local_config()?.0)
+}
+
+/// Like [`parse`], but the text must not depend on site settings.
+pub fn parse_complete(text: &str, path: &Path) -> Result<Config, ConfigProblems> {
     Config::parse_with(text, path, &Environment::of_process())
 }
 

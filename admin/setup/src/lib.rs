@@ -59,6 +59,7 @@ use mailrook_config::{
 use mailrook_control::{SharedSettingsError, fetch_shared_settings};
 use mailrook_dns::{
     DnsName,
+    dns_list::masked_zone,
     resolve::{LookupError, QueryType, open_resolver},
 };
 use mailrook_net::{Certificates, is_public_address};
@@ -317,6 +318,8 @@ impl Setup<'_> {
                 let filter = self.add_site_settings(&client, &planned, machine.starter)?.filter;
                 report.lacks_blocklists = filter.enabled && filter.list.is_empty();
                 self.add_mail(&client, planned.account, &planned.config, &mut report)?;
+            } else if !planned.blocklists.is_empty() {
+                self.add_site_settings(&client, &planned, machine.starter)?;
             }
         }
         if let Some(server) = temporary {
@@ -540,11 +543,6 @@ impl Setup<'_> {
             [] if may_offer => blocklists::offer(),
             chosen => chosen.to_vec(),
         };
-        // A joining node's own choice is not the site's.
-        let tables = blocklists::missing_tables(&planned.blocklists, &planned.config);
-        if self.token.is_some() && !tables.is_empty() {
-            self.amend(planned, "[[filter.list]]", |text| format!("{text}{tables}"))?;
-        }
         self.add_acme(planned, may_offer)?;
         self.add_webmail(planned, may_offer)?;
         self.add_backup(planned, may_offer)
@@ -860,13 +858,17 @@ impl Setup<'_> {
             steps.push(format!("Add the account {address}"));
             steps.push(format!("Generate DKIM keys for {domain}"));
         }
-        let shown = json!({"steps": steps, "path": self.path, "configuration": planned.text});
+        let mut text = planned.text.clone();
+        for list in &planned.config.filter.list {
+            text = text.replace(list.zone.as_str(), masked_zone(&list.zone).as_str());
+        }
+        let shown = json!({"steps": steps, "path": self.path, "configuration": text});
         self.output.print(&shown, || {
             let list: String = steps.iter().map(|step| format!("- {step}\n")).collect();
             match planned.file {
                 FileChange::Kept => format!("Planned steps:\n{list}"),
                 _ => {
-                    format!("Planned steps:\n{list}\n{}:\n\n{}", self.path.display(), planned.text)
+                    format!("Planned steps:\n{list}\n{}:\n\n{text}", self.path.display())
                 }
             }
         });

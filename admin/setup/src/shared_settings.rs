@@ -80,7 +80,7 @@ pub fn files(name: &str, value: &Value) -> Vec<(String, PathBuf)> {
 
 /// Reason why the server would not start with `text`, which extends the configuration `own`.
 fn obstacle(text: &str, path: &Path, own: &Config) -> Option<String> {
-    let listen = match configuration::parse(text, path) {
+    let listen = match configuration::parse_complete(text, path) {
         Ok(config) => config.listen,
         Err(problems) => return Some(problems.to_string()),
     };

@@ -33,8 +33,8 @@ impl Setup<'_> {
         let mut site = SiteSettings::from_iter(revealed);
         let source = ConfigSource::load(&self.path)?;
         let (config, own) = (source.config(&site).map_err(refused)?, source.origins());
-        let is_new = matches!(planned.file, FileChange::Made | FileChange::Replaced)
-            || self.runtime.block_on(first_account::first_domain(client))?.is_none();
+        let is_new = self.token.is_none()
+            && self.runtime.block_on(first_account::first_domain(client))?.is_none();
         let forbids_enrolment = is_new
             && !config.admin.listen_tls.is_empty()
             && site.get(SELF_ENROLMENT).is_none()

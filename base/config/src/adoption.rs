@@ -37,7 +37,13 @@ impl ConfigSource {
         for (name, value) in self.file_values() {
             let may_differ = config.cluster.may_differ.contains(&name);
             let intended = may_differ.then(|| "it is in cluster.may_differ".to_owned());
-            match intended.or_else(|| why_local(&name, &value)) {
+            let amended = self
+                .environment
+                .variables
+                .iter()
+                .find(|variable| variable.path.join(".").starts_with(&format!("{name}.")));
+            let amended = amended.map(|variable| format!("{} completes it", variable.name));
+            match intended.or(amended).or_else(|| why_local(&name, &value)) {
                 _ if !SiteSettings::knows(&name) => {}
                 Some(why) => kept.push((name, why)),
                 None => own.push((name, value.to_string())),
@@ -62,6 +68,11 @@ impl ConfigSource {
             other.merge(SiteSettings::from_iter([(change.name.clone(), stored.to_owned())]));
             rest.file_config(&other) != rest.file_config(&adopted)
         });
+        if conflicts.is_empty() && rest.config(&adopted).ok().as_ref() != Some(&config) {
+            let why = "without its site settings, the file would configure this node differently: \
+                       list those that the node needs in cluster.may_differ";
+            return Err(why.to_owned());
+        }
         let removed = own.iter().map(|(name, _)| name.to_owned()).collect();
         let mut added = own;
         added.retain(|name| site.get(name).is_none());

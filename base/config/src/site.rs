@@ -236,7 +236,7 @@ impl SiteSettings {
             let rows = value.as_array().into_iter().flatten().filter_map(Value::as_table);
             let in_rows = rows.flatten().map(|(key, value)| (join_key(name, key), value));
             for (key, value) in in_rows.chain([(name.to_owned(), &value)]) {
-                if key.ends_with("_file") || key == "dns.trust_anchor" {
+                if key.ends_with("_file") {
                     files.extend(value.as_str().map(|path| (key, path.to_owned())));
                 }
             }

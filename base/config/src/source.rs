@@ -126,11 +126,22 @@ impl ConfigSource {
         let is_new = |config: &Config| {
             config.cluster.listen.is_empty() && config.store_dir().try_exists().is_ok_and(|it| !it)
         };
+        match self.config_before_restore()? {
+            (config, Some(conflicts)) if is_new(&config) => Err(conflicts),
+            found => Ok(found),
+        }
+    }
+
+    /// Like [`ConfigSource::local_config`], for a node that is about to get site settings.
+    ///
+    /// # Errors
+    /// Fails if no site settings can make the configuration valid.
+    pub fn config_before_restore(
+        &self,
+    ) -> Result<(Config, Option<ConfigProblems>), ConfigProblems> {
         match self.read(&SiteSettings::default()) {
             (Some(config), problems) if problems.is_empty() => Ok((config, None)),
-            (Some(config), problems)
-                if problems.iter().all(|problem| problem.is_conflict) && !is_new(&config) =>
-            {
+            (Some(config), problems) if problems.iter().all(|problem| problem.is_conflict) => {
                 Ok((config, Some(self.problems(problems))))
             }
             (_, problems) => Err(self.problems(problems)),
@@ -170,6 +181,7 @@ impl ConfigSource {
         let authenticates = |config: Config| {
             config.roles != [NodeRole::Store]
                 || config.listen.serves_site()
+                || !config.admin.listen_tls.is_empty()
                 || config.admin.single_sign_on_url.is_some()
         };
         if !used.is_empty() && !self.read(&SiteSettings::default()).0.is_none_or(authenticates) {

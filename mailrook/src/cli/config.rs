@@ -44,8 +44,10 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             let file = file.as_deref().unwrap_or(context.config_path());
             let EffectiveConfig { config, conflicts, .. } =
                 Context::new(file.to_owned(), context.output).effective_config()?;
+            let is_complete = conflicts.is_none();
             warn_of_conflicts(conflicts, context);
             let verdict = match file.exists() {
+                _ if !is_complete => "The result depends on the site settings.".to_owned(),
                 true => format!("{} is valid.", file.display()),
                 false => format!("The settings are valid without {}.", file.display()),
             };

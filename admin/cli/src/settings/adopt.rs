@@ -40,7 +40,8 @@ pub(super) fn run(consent: &Consent, context: &Context) -> Result<(), CliError> 
         )));
     }
     for (name, origin) in source.origins() {
-        if SiteSettings::knows(&name) && matches!(origin, LocalOrigin::Variable(_)) {
+        let is_listed = kept.iter().any(|(listed, _)| *listed == name);
+        if SiteSettings::knows(&name) && matches!(origin, LocalOrigin::Variable(_)) && !is_listed {
             kept.push((name, format!("{origin} sets it")));
         }
     }

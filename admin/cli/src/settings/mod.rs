@@ -8,7 +8,7 @@ mod origins;
 use std::{collections::BTreeMap, env, ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use mailrook_admin_api::{AdminClient, SettingsExport, SettingsRequest};
+use mailrook_admin_api::{AdminClient, AdminClientError, SettingsExport, SettingsRequest};
 use mailrook_config::{Config, ConfigError, ConfigSource, Environment, SiteSettings};
 
 pub use self::origins::annotate_origins;
@@ -110,9 +110,16 @@ impl Context {
         let reply = runtime.ok().and_then(|runtime| {
             let reply =
                 async { tokio::time::timeout(EXPORT_TIMEOUT, client.call(&call.request)).await };
-            runtime.block_on(reply).ok()?.ok()
+            runtime.block_on(reply).ok()
         });
-        let Some(export) = reply.and_then(|reply| call.decoder.decode(reply).ok()) else {
+        let export = match reply {
+            // The previous version has no site settings.
+            Some(Err(AdminClientError::Refused(why))) if why.unsupported.is_some() => {
+                Some(SettingsExport::default())
+            }
+            reply => reply.and_then(|reply| call.decoder.decode(reply.ok()?).ok()),
+        };
+        let Some(export) = export else {
             let conflicts = conflicts.map(|problems| problems.to_string());
             return Ok(EffectiveConfig { config, source, site: None, conflicts });
         };

@@ -6,7 +6,7 @@ use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
 use mailrook_backup::BackupReader;
 use mailrook_cluster::{DataDirImport, Node, RestoredPart, import_folder};
-use mailrook_config::Config;
+use mailrook_config::{Config, ConfigError, ConfigSource};
 use mailrook_control::NodeCredentialFiles;
 use mailrook_site_settings::StoredSettings;
 use mailrook_store_api::meta::meta_query;
@@ -55,7 +55,8 @@ pub(super) fn run(
     let target = arguments.source.target(context)?;
     let identity = arguments.source.identity()?;
     let target_time = arguments.source.target_time(context)?;
-    let config = context.config()?;
+    let source = ConfigSource::load(context.config_path())?;
+    let (config, _) = source.config_before_restore().map_err(ConfigError::from)?;
     if !arguments.dry_run {
         prepare_data_dir(&config)?;
     }

@@ -77,6 +77,14 @@ fn adopting_the_whole_example_changes_nothing() {
 }
 
 #[test]
+fn adoption_keeps_a_table_that_a_variable_completes() {
+    let file = format!("{NODE}[[filter.list]]\nzone = 'placeholder.test'\npoints = 3.0\n");
+    let key = [("MAILROOK__FILTER__LIST__0__ZONE", "k3y.bl.test")];
+    let adoption = source(&file, &key).adopt(&SiteSettings::default()).unwrap();
+    assert_eq!((adoption.text, adoption.added), (file, SiteSettings::default()));
+}
+
+#[test]
 fn adoption_compares_meanings_and_keeps_what_names_a_machine() {
     let file = format!(
         "{NODE}[smtp]\nmessage_size_max = '2MB'\nrecipients_max = 200\n[filter]\njudge = false\n\
