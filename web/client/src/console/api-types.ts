@@ -75,11 +75,11 @@ export interface Operations {
   "node-list": { request: Record<string, never>; reply: { nodes: Array<ClusterNodeStatus> }; read_only: true };
   "node-drain": { request: { draining: boolean; end_sessions_after_seconds?: number | null; keep_copies?: boolean; name: string }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "node-remove": { request: { name: string }; reply: { done: boolean }; read_only: false };
-  "node-replace": { request: { force?: boolean; name: string }; reply: { done: boolean }; read_only: false };
+  "node-replace": { request: { force?: boolean; keep_secret?: boolean; name: string }; reply: { done: boolean }; read_only: false };
   "cluster-rotate-ca": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
   "cluster-rewind-time": { request: Record<string, never>; reply: { done: boolean; note: string }; read_only: false };
   "cluster-upgrade": { request: Record<string, never>; reply: { feature_level: number }; read_only: false };
-  "cluster-set": { request: { auto_rebalance_bytes_per_second?: number | null; copies?: number | null; force?: boolean; heal_after_ms?: number | null; preferred_zone?: string | null; shards?: number | null; upgrade_after_ms?: number | null }; reply: { done: boolean }; read_only: false };
+  "cluster-set": { request: { auto_rebalance_bytes_per_second?: number | null; auto_shards?: boolean; copies?: number | null; force?: boolean; heal_after_ms?: number | null; preferred_zone?: string | null; shards?: number | null; upgrade_after_ms?: number | null }; reply: { done: boolean }; read_only: false };
   "cluster-verify": { request: Record<string, never>; reply: { equal: boolean; shards: Array<ShardVerification> }; read_only: true };
   "cluster-scrub": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
   "bayes-learn": { request: { label?: TrainingLabel | null; messages: Array<BayesTrainingMessage>; user?: Address | null }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
@@ -204,6 +204,9 @@ export interface Operations {
   "hosting/limit": { request: { accounts?: LimitSetting | null; domain: Domain; storage_bytes?: LimitSetting | null }; reply: { hosting_reply: { limited: HostingReplyLimited } }; read_only: false };
   "hosting/suspend": { request: { domain: Domain; reason?: string | null }; reply: { hosting_reply: { suspension: HostingReplySuspension } }; read_only: false };
   "hosting/resume": { request: { domain: Domain }; reply: { hosting_reply: { suspension: HostingReplySuspension } }; read_only: false };
+  "settings/list": { request: Record<string, never>; reply: { site_settings: Record<string, string> }; read_only: true };
+  "settings/export": { request: Record<string, never>; reply: { settings_export: SettingsExport }; read_only: true };
+  "settings/replace": { request: { dry_run?: boolean; revision: number; values: Record<string, Secret> }; reply: { settings_outcome: SettingsOutcome }; read_only: false };
 }
 
 export const READ_OPERATIONS: readonly string[] = [
@@ -287,6 +290,8 @@ export const READ_OPERATIONS: readonly string[] = [
   "account-sync/status",
   "account-sync/explain",
   "hosting/usage",
+  "settings/list",
+  "settings/export",
 ];
 
 export type AccountHomeInfo = { backend: string; login: string | null; switching: boolean };
@@ -323,7 +328,7 @@ export type ApplyPlan = { problems: Array<ApplyProblem>; steps: Array<ApplyStep>
 export type ApplyProblem = { declaration: number; key: string | null; message: string };
 export type ApplyStep = { declaration: number; description: string; request: string };
 export type AuditEntryInfo = { actor: string; at: string; command: string; error: string | null; login_user: string | null; login_user_verified: boolean; node: string; outcome: string; subject: string | null };
-export type AutoRebalanceStatus = { activity: string; bytes_per_second: number };
+export type AutoRebalanceStatus = { activity: string; adds_shards: boolean; bytes_per_second: number };
 export type AutoexpungeInfo = { account: Address | null; domain: Domain | null; junk_days: LimitSetting; trash_days: LimitSetting };
 export type BackendChange = { ca?: string | null; client_address?: ClientAddressMethod | null; credentials?: BackendLogin | null; delivery?: BackendDeliveryTargetInput | null; imap?: BackendServerInput | null; login_format?: string | null; managesieve?: BackendServerInput | null; pop3?: BackendServerInput | null; tls_name?: string | null; unset?: Array<BackendSetting>; verify_recipients?: boolean | null };
 export type BackendDeliveryTarget = { lmtp: BackendServer } | { smtp: BackendServer } | { "backup-mx": Domain };
@@ -355,7 +360,7 @@ export type CheckedDnsRecord = { expected: DnsRecord; note: string | null; publi
 export type ClientAddressMethod = "xclient" | "proxy-protocol" | "off";
 export type ClientDrainStatus = { sessions_until: string | null };
 export type ClusterCaStatus = { fingerprint: string; rotation: string | null };
-export type ClusterNodeStatus = { address: string; certificate_expires: string | null; client_drain: ClientDrainStatus | null; clock_ahead_ms: number | null; copies: number; degraded?: string | null; disk_free_bytes?: number | null; disk_full: boolean; feature_level_max?: number | null; front: Array<string> | null; id: number; lag: number; latency?: NodeLatency | null; leads: number; name: string; outdated?: boolean; reachable: boolean; reached_by?: string | null; state: string; witness?: boolean; zone: string };
+export type ClusterNodeStatus = { address: string; certificate_expires: string | null; client_drain: ClientDrainStatus | null; clock_ahead_ms: number | null; copies: number; degraded?: string | null; disk?: NodeDiskStatus | null; disk_free_bytes?: number | null; disk_full: boolean; feature_level_max?: number | null; front: Array<string> | null; id: number; lag: number; latency?: NodeLatency | null; leads: number; name: string; outdated?: boolean; reachable: boolean; reached_by?: string | null; state: string; witness?: boolean; zone: string };
 export type ClusterStatus = { auto_rebalance?: AutoRebalanceStatus | null; ca: ClusterCaStatus | null; copies: number; feature_level: number; feature_level_possible: number | null; few_copies: Array<MissingReplicas>; groups: Array<RaftGroupStatus>; heal_after_ms: number; healing: Array<string>; losing: Array<NodeLossImpact>; losing_zones?: Array<ZoneLossImpact>; nodes: Array<ClusterNodeStatus>; preferred_zone?: string | null; stuck: Array<BlockedReplicaMoves>; under_replicated: Array<string> };
 export type ConsoleSession = { grant: RoleGrant; name: string; node: string; operations: Array<string> };
 export type DamagedMessage = { account: string; mailbox: string; uid: number };
@@ -457,9 +462,12 @@ export type NamespaceInfo = { explicit_inbox: boolean; other_users: string | nul
 export type NamespaceReply = { changed: boolean; namespaces: Array<NamespaceInfo> };
 export type NewRule = { action: RuleAction; comment?: string | null; conditions: RuleConditionsInput; enforced?: boolean; expires_in_seconds?: number | null; message?: string | null; scope?: RuleScopeInput };
 export type NewSecondFactor = { key: Secret; recovery_codes: Array<Secret>; uri: Secret };
+export type NodeDiskStatus = { missing_bytes: number; replica_bytes: number; total_bytes: number; used_bytes: number };
 export type NodeLatency = { apply_ms: number; fsync_ms: number; read_barrier_ms: number; read_ms: number; round_trip_ms: number | null };
 export type NodeLossImpact = { elections: number; node: string; without_copy: Array<number>; without_quorum: Array<number>; without_room: Array<number> };
 export type NodeMemory = { budget_bytes: number; budget_source: string; limit_bytes: number; node: string; pool_bytes: number; pool_used_bytes: number; resident_bytes: number | null };
+export type NodeSettingsInfo = { detail: string; node: string; overrides: Array<SettingOverrideInfo>; result: NodeSettingsResult };
+export type NodeSettingsResult = "applied" | "needs-restart" | "refused" | "unreachable";
 export type Offboarding = { references: Array<string>; sessions: SessionsEnded; steps: Array<OffboardingStep>; user: Address };
 export type OffboardingStep = { detail: string; outcome: StepOutcome; step: string };
 export type OldCopyStatus = { may_lack_shards: boolean; needs_recovery: boolean; newest: Array<string>; nodes: Array<string> };
@@ -494,7 +502,7 @@ export type QuotaReplyAutoexpungeSet = { changed: boolean; setting: AutoexpungeI
 export type QuotaReplyDefaultSet = { changed: boolean; default: DefaultQuotaInfo };
 export type QuotaReplyUsage = { accounts: Array<AccountWithUsage>; next: Address | null };
 export type QuotaSource = "account" | "domain" | "site";
-export type RaftGroupStatus = { changing: boolean; last_index: number; leader: string | null; learners: Array<string>; shard: number; term: number; voters: Array<string> };
+export type RaftGroupStatus = { bytes?: number | null; changing: boolean; last_index: number; leader: string | null; learners: Array<string>; shard: number; term: number; voters: Array<string> };
 export type RecipientOutcomeInfo = { detail: string; outcome: string; recipient: string };
 export type RecoveryPoint = { at: Timestamp; id: string };
 export type RelayInfo = { host: Domain; port: number; sender: RelaySender; tls: RelayTlsPolicy; user: string | null };
@@ -558,6 +566,10 @@ export type SessionPage = { browsers: Array<BrowserSessionInfo>; browsers_incomp
 export type SessionProtocol = "imap" | "pop3" | "smtp" | "lmtp" | "managesieve";
 export type SessionStall = { at: string; cause: string; command: string | null; leader_after: string | null; leader_before: string | null; outcome: string; replays: number; shard: number; stalled_ms: number };
 export type SessionsEnded = { ended: number; ids: Array<string>; unreached: Array<UnreachedNode> };
+export type SettingChange = { name: string; new: string | null; old: string | null };
+export type SettingOverrideInfo = { may_differ: boolean; name: string; origin: string };
+export type SettingsExport = { revision: number; values: Record<string, Secret>; variables: Record<string, Secret> };
+export type SettingsOutcome = { changes: Array<SettingChange>; dry_run: boolean; nodes: Array<NodeSettingsInfo>; warnings: Array<string> };
 export type Severity = "broken" | "warning" | "unknown" | "advice" | "good";
 export type ShardLoad = { accounts: number; accounts_after: number; bytes: number; bytes_after: number; load: number | null; load_after: number | null; shard: number };
 export type ShardVerification = { copies: Array<ReplicaDigest>; shard: number; verdict: VerificationVerdict };
@@ -569,7 +581,7 @@ export type SignInRequest = { address: string; code?: Secret | null; password: S
 export type SsoBindingInfo = { access_token_subject: string | null; admitted_subjects: Array<string>; id_token_subject: string | null; issuer: string | null };
 export type StepOutcome = "changed" | "unchanged" | "failed" | "planned";
 export type StoredMessageInfo = { digest: string; id: string; uid: number };
-export type Subsystem = "acme" | "backend" | "backup" | "certificate" | "clock" | "configuration" | "disk" | "filter" | "ldap" | "load" | "log" | "migration" | "oauth" | "queue" | "replica" | "sending" | "server";
+export type Subsystem = "acme" | "backend" | "backup" | "capacity" | "certificate" | "clock" | "configuration" | "disk" | "filter" | "ldap" | "load" | "log" | "migration" | "oauth" | "queue" | "replica" | "sending" | "server";
 export type SuspensionInfo = { reason: string | null; since: string };
 export type Timestamp = number;
 export type TlsFailure = { domain: Domain; mx: string | null; reporter: string; result: string | null; sessions: number };
