@@ -120,7 +120,8 @@ fn directives(level: LogLevel) -> String {
         }
         LogLevel::Debug => "debug,openraft=info,hickory_net=info,hickory_proto=info,raft_engine=info,hyper=info,h2=info,rustls=info"
             .to_owned(),
-        LogLevel::Trace => "trace".to_owned(),
+        // DNS queries contain the keys of blocklists.
+        LogLevel::Trace => "trace,hickory_net=info,hickory_proto=info".to_owned(),
     }
 }
 

@@ -72,14 +72,11 @@ mod tests {
     }
 
     #[test]
-    fn compose_files_get_no_finding() {
-        for file in ["node/config", "server/config", "trial"] {
-            // Relative to the folder where cargo runs tests.
-            let text =
-                std::fs::read_to_string(format!("../../deploy/compose/{file}/mailrook.toml"));
-            let text = text.unwrap();
-            let filter = text.find("[filter]").map_or("", |at| &text[at..]);
-            assert_eq!(found(filter), "", "{file}");
-        }
+    fn new_sites_get_no_finding() {
+        let values = mailrook_config::SiteSettings::for_new_site();
+        let lines = values.iter().map(|(name, value)| {
+            name.split_once('.').map(|(table, key)| format!("[{table}]\n{key} = {value}\n"))
+        });
+        assert_eq!(found(&lines.flatten().collect::<String>()), "");
     }
 }

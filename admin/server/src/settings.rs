@@ -107,11 +107,15 @@ impl RequestHandler {
             });
         } else if !changes.is_empty() {
             warnings.extend(self.effect_on_queue(&changes).await);
-            if changes.iter().any(|change| change.name.starts_with("ldap."))
-                && let Ok(config) = host.source().config(new)
-            {
-                let (old, new) = (host.running_config().ldap, config.ldap);
-                warnings.extend(Box::pin(self.effect_on_accounts(old, new)).await?);
+            warnings.extend(changes.iter().filter_map(return_to_former_default));
+            if let Ok(config) = host.source().config(new) {
+                let running = host.running_config();
+                let known = running.warnings();
+                warnings.extend(config.warnings().into_iter().filter(|it| !known.contains(it)));
+                if changes.iter().any(|change| change.name.starts_with("ldap.")) {
+                    let effect = self.effect_on_accounts(running.ldap, config.ldap);
+                    warnings.extend(Box::pin(effect).await?);
+                }
             }
         }
         let nodes = reports.into_iter().map(|report| node_info(report, new)).collect();
@@ -166,8 +170,17 @@ impl RequestHandler {
         }
         let count = |(kind, count): (&String, _)| format!("{}: {count}", kind.replace('_', " "));
         let counts = Vec::from_iter(counts.iter().map(count)).join(", ");
-        Ok((!counts.is_empty()).then(|| format!("the next sync would change accounts ({counts})")))
+        Ok((!counts.is_empty()).then(|| {
+            format!("unless it is held back as a mistake, a sync will change accounts ({counts})")
+        }))
     }
+}
+
+/// Warns if a value that new sites are founded with is unset.
+fn return_to_former_default(SettingChange { name, new, .. }: &SettingChange) -> Option<String> {
+    let values = SiteSettings::for_new_site();
+    let safe = values.get(name).filter(|_| new.is_none())?;
+    Some(format!("the default of {name} is the one for older sites; new sites have {safe}"))
 }
 
 fn node_info(report: NodeSettingsReport, settings: &SiteSettings) -> NodeSettingsInfo {

@@ -51,7 +51,7 @@ use clap::Args;
 use configuration::{ConfigurationSettings, ExistingConfiguration};
 use console::ConsoleAddress;
 use machine::{MachineFacts, ServerStarter};
-use mailrook_admin_api::{AdminClient, AdminRequest, Secret};
+use mailrook_admin_api::{AdminClient, AdminRequest, Secret, Subsystem};
 use mailrook_admin_cli::{CliError, Output, generate_password};
 use mailrook_config::{
     self, Config, DEFAULT_DATA_DIR, DnsServerAddress, Environment, ListenAddress, SharedSettings,
@@ -324,6 +324,8 @@ impl Setup<'_> {
         }
         if let Some(server) = temporary {
             server.stop();
+            // A setting that awaited a restart applies when the real server starts.
+            report.findings.retain(|found| found.subsystem != Some(Subsystem::Configuration));
         }
         self.output.print(&report, || report.text(&planned.config));
         Ok(())

@@ -3,13 +3,17 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use mailrook_dns::dns_list::masked_zone;
 use mailrook_net::is_public_address;
 use mailrook_types::message_memory::{append_memory_min, smtp_memory_min};
 
 use super::{
-    ByteSize, Config, ConnectionsConfig, ImapConfig, ListenAddress, NodeRole, SmtpConfig,
-    reader::TableReader, relay::has_strangers,
+    ByteSize, Config, ConnectionsConfig, DnsListSubjectConfig, ImapConfig, ListenAddress, NodeRole,
+    SmtpConfig, reader::TableReader, relay::has_strangers,
 };
+
+/// Labels in the zones of well-known lists of domains.
+const DOMAIN_LIST_LABELS: [&str; 4] = ["dbl", "surbl", "uribl", "zrd"];
 
 /// Maximum length of a zone name that the meta group accepts.
 const ZONE_BYTES_MAX: usize = 63;
@@ -42,6 +46,14 @@ pub fn warnings(config: &Config) -> Vec<String> {
         doubts.push(text.to_owned());
     }
     doubts.extend(trusted_strangers(config));
+    for list in config.filter.list.iter().filter(|list| list.of == DnsListSubjectConfig::Address) {
+        if list.zone.as_str().split('.').any(|label| DOMAIN_LIST_LABELS.contains(&label)) {
+            let zone = masked_zone(&list.zone);
+            doubts.push(format!(
+                "{zone} lists domains, but is asked for IP addresses; set of = \"domain\""
+            ));
+        }
+    }
     for found in config.shadowed_clients() {
         doubts.push(format!("{found}; put the narrower [[smtp_client]] first"));
     }

@@ -28,6 +28,7 @@ settings! {
         /// Enables the built-in filter. If `false`, only the `[[hook]]` filters run.
         enabled: bool = true, boolean, agree(Front), reloadable;
         /// Networks whose mail bypasses the filter, such as your own servers or a gateway MTA.
+        /// New sites store `[]`.
         trusted: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Front),
             reloadable;
         // SpamAssassin's default. No single rule reaches it, except a trained classifier.

@@ -12,7 +12,7 @@ pub fn is_known(key: &str) -> bool {
 
 /// True for the name of a key, such as `smtp.recipients_max`, or of an array of tables.
 pub fn is_setting(name: &str) -> bool {
-    let (parent, key) = name.rsplit_once('.').unwrap_or_default();
+    let (parent, key) = name.rsplit_once('.').unwrap_or(("", name));
     SettingTable::all().iter().any(|table| {
         (table.kind == TableKind::Array && table.name == name)
             || (table.name == parent && declares(table, key))

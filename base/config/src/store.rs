@@ -108,7 +108,7 @@ settings! {
         /// [Settings that must agree](#settings-that-must-agree) but differ on this node on
         /// purpose, so that `status` does not warn about them, such as `["outgoing.retry",
         /// "relay"]`.
-        may_differ: Vec<String> = [], string_list(setting_name);
+        may_differ: Vec<String> = [], string_list(setting_name), reloadable;
         /// Failure domain of this node, such as a rack or a site: up to 63 ASCII letters, digits
         /// and `._/-`. Replicas are spread across zones.
         zone: String = "", string;

@@ -102,6 +102,9 @@ fn check_files(config: &Config) -> Result<(), String> {
         tls::load(config).map_err(|error| error.to_string())?;
     }
     crate::server::sign_on_client(config)?;
+    if let Some(oauth) = config.oauth.as_ref().filter(|oauth| oauth.accepts_tokens()) {
+        mailrook_oauth::TokenVerifier::new(oauth.clone()).map_err(|error| error.to_string())?;
+    }
     if let Some(ldap) = &config.ldap {
         mailrook_ldap::LdapClient::new(ldap)?;
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{CliError, Context, check::check};
 
-const SITE_MISSING: &str = "the site settings are missing, because the server did not answer";
+const SITE_MISSING: &str = "the server cannot provide the site settings now, so they are left out";
 
 /// Show, change and check settings.
 #[derive(Debug, Subcommand)]
@@ -42,7 +42,7 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::Check { file } => {
             let file = file.as_deref().unwrap_or(context.config_path());
-            let EffectiveConfig { config, conflicts, .. } =
+            let EffectiveConfig { config, conflicts, site, .. } =
                 Context::new(file.to_owned(), context.output).effective_config()?;
             let is_complete = conflicts.is_none();
             warn_of_conflicts(conflicts, context);
@@ -52,7 +52,9 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
                 false => format!("The settings are valid without {}.", file.display()),
             };
             check(file, &config, context)?;
-            let text = notes.chain([verdict]).collect::<Vec<_>>().join("\n");
+            let may_have_site = site.is_none() && config.store_dir().exists();
+            let skipped = may_have_site.then(|| format!("Note: {SITE_MISSING}."));
+            let text = notes.chain(skipped).chain([verdict]).collect::<Vec<_>>().join("\n");
             context.output.print(&with_origins(json!({"done": true}), &origins), || text);
             Ok(())
         }

@@ -3,13 +3,16 @@
 //! The settings that changed together are accepted or refused together, because they may depend on
 //! each other, like a server and its password. A refused change does not hold up later ones.
 
-use std::{fs::File, io};
+use std::{fs::File, io, path::Path};
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
 use mailrook_config::{Config, ConfigSource, SiteSettings};
+use mailrook_net::{load_secret, trusted_roots};
+use mailrook_oauth::TokenVerifier;
 use mailrook_site_settings::StoredSettings;
 use mailrook_types::NodeRole;
+use zeroize::Zeroizing;
 
 /// A node's own settings, and what it has made of the stored ones.
 #[derive(Clone)]
@@ -137,9 +140,12 @@ impl AppliedSettings {
                 true => File::open(&path),
                 false => Err(io::Error::other("not a regular file")),
             });
-            if let (true, Err(error)) = (is_used, opened) {
-                let path = path.display();
-                return Err(format!("{key}: the server's user cannot read {path}: {error}"));
+            if is_used {
+                let shown = path.display();
+                opened.map_err(|error| {
+                    format!("{key}: the server's user cannot read {shown}: {error}")
+                })?;
+                check_content(&key, &path, config).map_err(|why| format!("{key}: {why}"))?;
             }
         }
         Ok(())
@@ -202,8 +208,8 @@ impl AppliedSettings {
         overrides.sort_by(|a, b| a.origin.cmp(&b.origin));
         for same in overrides.chunk_by(|a, b| a.origin == b.origin) {
             let names = Vec::from_iter(same.iter().map(|it| it.name.clone()));
-            let advice = "Run `mailrook config adopt` as root on that node, or remove the override. \
-                          List an intended difference in `cluster.may_differ`.";
+            let advice = "Run `mailrook config adopt` as root on that node; remove a variable, and \
+                          restart. List an intended difference in `cluster.may_differ`.";
             add(&names, "overrides", &format!(" in {}", same[0].origin), advice);
         }
         problems
@@ -234,6 +240,18 @@ impl AppliedSettings {
                 self.source.path().display()
             ),
         }
+    }
+}
+
+/// Reads a setting's file as the next start will, so that no stored value can prevent that.
+fn check_content(key: &str, path: &Path, config: &Config) -> Result<(), String> {
+    match (key.rsplit('.').next(), &config.oauth) {
+        (Some("ca_file"), _) => trusted_roots(Some(path)).map(drop),
+        (Some("jwks_file"), Some(oauth)) => {
+            TokenVerifier::new(oauth.clone()).map(drop).map_err(|error| error.to_string())
+        }
+        _ => (load_secret(path).map(|secret| drop(Zeroizing::new(secret))))
+            .map_err(|error| format!("{}: {error}", path.display())),
     }
 }
 
@@ -285,6 +303,9 @@ mod tests {
         let later = site(&format!("{ROUTE}[smtp]\nrecipients_max = 500"));
         assert_eq!(node.clone().preview(&later, |_| Vec::new()).refused, []);
         assert_eq!(follow(&mut node, later.clone()), ("smtp.recipients_max".to_owned(), problems));
+
+        std::fs::write(folder.path().join("secret"), "\n").unwrap();
+        assert!(follow(&mut node, later.clone()).1[0].contains("the file is empty"));
 
         std::fs::write(folder.path().join("secret"), "p").unwrap();
         let all = "outgoing.route smtp.recipients_max submission.authors".to_owned();

@@ -149,12 +149,12 @@ impl Ldap {
             Arc::clone(&store) as _,
             renames.with_guard(Arc::new(holds)),
         );
-        let context = (Arc::clone(&self.settings), store, config.cluster.may_differ.clone());
+        let context = (Arc::clone(&self.settings), store);
         service.with_logins(self.logins.clone()).with_origin(move || {
-            let (settings, store, may_differ) = context.clone();
+            let (settings, store) = context.clone();
             Box::pin(async move {
                 Ok(match settings.is_current(&*store, "ldap").await? {
-                    true => origin(&settings.applied(), &may_differ),
+                    true => origin(&settings.applied()),
                     false => SettingsOrigin::Outdated,
                 })
             })
@@ -163,10 +163,14 @@ impl Ldap {
 }
 
 /// Tells where the settings that decide which accounts exist come from.
-fn origin(settings: &AppliedSettings, may_differ: &[String]) -> SettingsOrigin {
+fn origin(settings: &AppliedSettings) -> SettingsOrigin {
     let (stored, mut own) = (&settings.stored.values, settings.source.origins());
     own.retain(|name, _| SyncSettings::decides_accounts(name));
-    if own.keys().any(|name| stored.get(name).is_some() && !may_differ.contains(name)) {
+    let may_differ = |name| {
+        let local = settings.source.local_config();
+        local.is_ok_and(|(config, _)| config.cluster.may_differ.contains(name))
+    };
+    if own.keys().any(|name| stored.get(name).is_some() && !may_differ(name)) {
         return SettingsOrigin::Override;
     }
     // `ldap.base_dn` is required, so it is stored if the node does not set it.

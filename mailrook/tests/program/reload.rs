@@ -100,15 +100,18 @@ async fn reload_applies_a_blocklist_and_a_sieve_limit() {
     let dns = TestDnsServer::start().await.unwrap();
     dns.add_records("spam.test A 192.0.2.1\nspam.test.s3cr3t.dbl.test A 127.0.0.2");
     let mut machines = Machines::new(1);
-    start_with(&mut machines, &format!("[dns]\nservers = ['{}']\ndnssec = 'off'\n", dns.address()));
+    let servers = format!("[dns]\nservers = ['{}']\ndnssec = 'off'\n", dns.address());
+    start_with(&mut machines, &format!("{servers}[filter]\ntrusted = ['127.0.0.1']\n"));
     let (node, script) = (&machines.nodes[0], machines.data("script"));
     std::fs::write(&script, "keep;").unwrap();
     let put =
         |name| ["sieve", "put", "--account", "a@example.test", name, script.to_str().unwrap()];
     node.done(&put("first"));
 
+    let text = std::fs::read_to_string(&node.config).unwrap();
+    std::fs::write(&node.config, text.replace("trusted = ['127.0.0.1']", "trusted = []")).unwrap();
     node.configure(
-        "[sieve]\nscripts_max = 1\n[filter]\ntrusted = []\ngreylist = 'never'\ngreeting_pause = '0s'\n\
+        "greylist = 'never'\ngreeting_pause = '0s'\n[sieve]\nscripts_max = 1\n\
          [[filter.list]]\nzone = 's3cr3t.dbl.test'\nof = 'domain'\npoints = 0.5\n",
     );
     assert!(!node.done(&["reload"]).contains("restart"));

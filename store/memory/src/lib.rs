@@ -98,6 +98,13 @@ struct State {
 
 impl Default for MemoryCluster {
     fn default() -> MemoryCluster {
+        MemoryCluster::with_directory_at(LEVEL_HIGHEST)
+    }
+}
+
+impl MemoryCluster {
+    /// Creates an empty cluster whose directory has this feature level.
+    pub fn with_directory_at(level: u32) -> MemoryCluster {
         let state = Arc::new(State {
             shard: Mutex::default(),
             meta: Mutex::default(),
@@ -120,13 +127,11 @@ impl Default for MemoryCluster {
         cluster
             .meta_command(&MetaCommand::SetShards(vec![ShardId(1)]))
             .expect("an empty directory accepts its first shard");
-        let highest = MetaCommand::RaiseFeatureLevel { to: LEVEL_HIGHEST };
-        cluster.meta_command(&highest).expect("an empty directory accepts any level");
+        let raise = MetaCommand::RaiseFeatureLevel { to: level };
+        cluster.meta_command(&raise).expect("an empty directory accepts any level");
         cluster
     }
-}
 
-impl MemoryCluster {
     /// Creates an empty cluster.
     pub fn new() -> MemoryCluster {
         MemoryCluster::default()

@@ -97,9 +97,9 @@ mod tests {
         let store = MemoryCluster::new();
         let replace =
             |revision, text: &str| StoredSettings::replace(&store, revision, comment(text));
-        store.set_level(15);
-        assert!(replace(0, "a").await.unwrap_err().to_string().contains("feature level 16"));
-        store.set_level(16);
+        let older = MemoryCluster::with_directory_at(15);
+        let refused = StoredSettings::replace(&older, 0, comment("a")).await.unwrap_err();
+        assert!(refused.to_string().contains("feature level 16"), "{refused}");
         assert_eq!(replace(0, "a").await.unwrap().unwrap().revision, 1);
         assert_eq!(replace(0, "b").await.unwrap(), None);
         let large = replace(1, &"c".repeat(SETTING_BYTES_MAX)).await.unwrap_err();
@@ -111,8 +111,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_new_directory_is_founded_and_only_once() {
         for (level, expected) in [(1, comment("a")), (15, SiteSettings::default())] {
-            let store = MemoryCluster::new();
-            store.set_level(level);
+            let store = MemoryCluster::with_directory_at(level);
             for text in ["a", "b"] {
                 StoredSettings::found(&store, comment(text)).await.unwrap();
             }

@@ -135,8 +135,8 @@ fn report(
 ) -> Result<(), CliError> {
     context.output.print(outcome, || summary(outcome));
     if !failures.is_empty() {
-        let remedy = "Remove the override and reload that node, or list the setting in its \
-                      cluster.may_differ.";
+        let remedy = "Remove the override, or list the setting in that node's cluster.may_differ. Then \
+                      reload the node; a variable needs a restart.";
         failures.push(remedy.to_owned());
     }
     failures.extend(refusal(outcome));

@@ -4,10 +4,14 @@ use mailrook_admin_api::{AdminRequest, OPERATIONS, Permission, RoleGrant};
 
 use crate::request_handler::AdminError;
 
+/// Operations that no grant permits, because only a node's Unix socket serves them.
+const SOCKET_ONLY: [&str; 2] = ["settings/export", "settings/replace"];
+
 /// Lists the ids of the operations that a grant permits, with at least some arguments.
 pub fn permitted_operations(grant: &RoleGrant) -> Vec<String> {
     (OPERATIONS.iter())
         .filter(|operation| operation.permission.is_held_by(grant))
+        .filter(|operation| !SOCKET_ONLY.contains(&operation.id))
         .map(|operation| operation.id.to_owned())
         .collect()
 }

@@ -43,11 +43,11 @@ const COLUMNS: Column<ClusterNodeStatus>[] = [
   },
   { title: "Data", numeric: true, value: ({ disk }) => disk && formatSize(disk.replica_bytes) },
   {
-    title: "Disk used",
+    title: "Disk",
     numeric: true,
-    value: ({ disk }) => disk && `${Math.floor((100 * disk.used_bytes) / disk.total_bytes)} %`,
+    value: ({ disk, disk_free_bytes: free }) =>
+      disk ? `${Math.floor((100 * disk.used_bytes) / disk.total_bytes)} %` : free && `${formatSize(free)} free`,
   },
-  { title: "Free disk", numeric: true, value: ({ disk_free_bytes: free }) => free && formatSize(free) },
 ];
 
 export function Nodes({ cluster }: { cluster: ClusterStatus }) {
