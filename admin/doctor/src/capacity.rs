@@ -24,7 +24,7 @@ pub(super) fn judge_own(notes: &mut FindingsBuilder, status: &ServerStatus) {
     notes.add(
         Severity::Warning,
         format!("The disk is {percent} % full.{forecast}"),
-        "Enlarge the disk, or delete mail. A cluster moves replicas to nodes that have room: see \
+        "Enlarge the disk, or delete mail or other data on it. A cluster moves replicas to nodes with room: see \
          docs/guides/operations/disks.md.",
     );
 }
@@ -41,7 +41,9 @@ pub(super) fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus
     }
     let short = cluster.nodes.iter().filter_map(|node| {
         let gigabytes = node.disk?.missing_bytes.div_ceil(1_000_000_000);
-        (gigabytes > 0).then(|| format!("{gigabytes} GB to {}", node.name))
+        let zone =
+            if node.zone.is_empty() { String::new() } else { format!(" in zone {}", node.zone) };
+        (gigabytes > 0).then(|| format!("{gigabytes} GB to {}{zone}", node.name))
     });
     let short: Vec<String> = short.collect();
     if !short.is_empty() {
@@ -49,7 +51,7 @@ pub(super) fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus
             Severity::Warning,
             "No node has room for the replicas of a node that is too full or stays down.",
             format!(
-                "Add disk space: {}. Or add a node with `mailrook node token`.",
+                "Add disk space: {}. Or add a node to the same zone with `mailrook node token`.",
                 short.join(", ")
             ),
         );

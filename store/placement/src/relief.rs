@@ -1,6 +1,6 @@
 //! Moves replicas off nodes whose disks are too full.
 //!
-//! A node gives away one replica at a time, and the next only once the space of the last is free.
+//! A node gives away one replica at a time, and the next only if the space of the last is not enough.
 //! Otherwise it would give away more than it has to, and then attract replicas again.
 
 use std::{
@@ -23,13 +23,24 @@ pub(crate) fn nodes_being_relieved(
     cluster: &ClusterIndex<'_>,
     targets: &BTreeMap<ShardId, TargetPlacement>,
 ) -> BTreeSet<NodeId> {
-    let is_leaving = |id: NodeId, shard: &ShardId| {
-        let known = cluster.groups.get(shard).zip(targets.get(shard));
-        known.is_some_and(|(group, target)| group.in_joint_config || !target.includes(id))
-    };
+    let space = &cluster.space;
     let relieved = cluster.input.disks.iter().filter(|(id, disk)| {
-        cluster.space.exceeds(**id, RELIEF_PERCENT)
-            && (disk.is_freeing || disk.replica_bytes.keys().any(|shard| is_leaving(**id, shard)))
+        if !space.exceeds(**id, RELIEF_PERCENT) {
+            return false;
+        }
+        let mut left_bytes = 0;
+        for (shard, bytes) in &disk.replica_bytes {
+            match cluster.groups.get(shard).zip(targets.get(shard)) {
+                Some((group, _)) if group.in_joint_config => return true,
+                Some((_, target)) if target.includes(**id) => {}
+                Some((group, _)) if group.voters.contains(id) => return true,
+                Some(_) => left_bytes += bytes,
+                None => {}
+            }
+        }
+        // A disk without any free space cannot drop a replica, and the others still need a move.
+        let limit = disk.total_bytes / 100 * RELIEF_PERCENT;
+        disk.is_freeing || left_bytes > 0 && disk.used_bytes.saturating_sub(left_bytes) < limit
     });
     relieved.map(|(id, _)| *id).collect()
 }

@@ -5,9 +5,9 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use mailrook_types::{NodeId, ReplicaCapabilities, ShardId};
 
 use crate::{
-    NodePlacementState, PlacementInput,
+    NodeDisk, NodePlacementState, PlacementInput,
     cluster_index::{ClusterIndex, NodeAvailability},
-    disk_space::{BytesByNode, REBUILD_PERCENT, RELIEF_PERCENT},
+    disk_space::{BytesByNode, MOVE_PERCENT, REBUILD_PERCENT, RELIEF_PERCENT},
     plan::targets,
     relief::relievable_nodes,
     shortage::diagnose,
@@ -120,6 +120,14 @@ pub fn missing_disk_space(input: &PlacementInput) -> BTreeMap<NodeId, u64> {
             && cluster.can_keep_replicas(*id)
             && !relievable.contains(id)
     });
+    // No move relieves a disk that other data has filled, however much room there is elsewhere.
+    let has_room = |id: &NodeId| cluster.is_eligible(*id) && !space.exceeds(*id, MOVE_PERCENT);
+    if input.disks.keys().any(has_room) {
+        let holds_mail = |id: NodeId, disk: &NodeDisk| {
+            disk.replica_bytes.keys().any(|shard| !space.is_negligible(*shard, id))
+        };
+        short.retain(|id| input.disks.get(id).is_some_and(|disk| holds_mail(*id, disk)));
+    }
     for (shard, target) in &targets {
         let present = target.replica_nodes.iter().filter(|id| cluster.is_reachable(**id));
         if present.count() >= cluster.replicas_wanted() {

@@ -62,7 +62,7 @@ impl RunningMember {
             ),
             None if may_hold_mail && former.has_store() && absent_for < heal_after => format!(
                 "it has not been unreachable for --heal-after ({} s) yet, and its data may be intact: \
-                 check that its disk is mounted. If the data is lost, run `mailrook node replace {} \
+                 mount its disk and restart it. If the data is lost, run `mailrook node replace {} \
                  --keep-secret` on a member to end this wait",
                 heal_after.as_secs(),
                 former.name

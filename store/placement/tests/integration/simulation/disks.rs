@@ -178,6 +178,37 @@ impl Site {
 }
 
 #[test]
+fn next_replica_leaves_a_full_disk_that_cannot_drop_the_last() {
+    let mut model = Model::new(2);
+    (0..3).for_each(|_| model.happen(&Event::Join(0)));
+    let mut view = model.view();
+    for group in &mut view.groups {
+        (group.voters, group.leader) = ([1, 2, 3].map(NodeId).into(), Some(NodeId(1)));
+        group.assigned_nodes = group.voters.clone();
+    }
+    view.groups[1].voters = [1, 2, 4].map(NodeId).into();
+    view.groups[1].assigned_nodes.push(NodeId(4));
+    for (used, moves) in [(85, false), (100, true)] {
+        for id in 1..=4 {
+            let held =
+                view.groups.iter().filter(|group| group.assigned_nodes.contains(&NodeId(id)));
+            let replica_bytes =
+                held.map(|group| (group.shard, u64::from(group.shard.0) * 10 * GB)).collect();
+            let used_bytes = GB * if id == 3 { used } else { 30 };
+            let disk =
+                NodeDisk { total_bytes: 100 * GB, used_bytes, replica_bytes, is_freeing: false };
+            view.disks.insert(NodeId(id), disk);
+        }
+        let mut actions = plan(&view).into_iter().map(|planned| planned.action);
+        assert_eq!(
+            actions.any(|action| action.shard() == ShardId(2)
+                && matches!(action, PlacementAction::AddLearner { .. })),
+            moves
+        );
+    }
+}
+
+#[test]
 fn full_disks_are_relieved_and_no_replica_moves_twice() {
     let seeds: u64 = if std::env::var_os("MAILROOK_LONG").is_some() { 400 } else { 16 };
     for seed in 0..seeds {
