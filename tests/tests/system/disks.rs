@@ -10,7 +10,8 @@ use mailrook_tests::harness::wait_until;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const SMALL_MEBIBYTES: u64 = 128;
+/// Its last fifth takes a flush of the write buffer and a round of messages.
+const SMALL_MEBIBYTES: u64 = 192;
 
 fn start(nodes: usize, last_disk_mebibytes: Option<u64>) -> Cluster {
     Cluster::start(ClusterOptions {
@@ -18,7 +19,7 @@ fn start(nodes: usize, last_disk_mebibytes: Option<u64>) -> Cluster {
         accounts: 4,
         disk_mebibytes: Some(4 * SMALL_MEBIBYTES),
         last_disk_mebibytes,
-        store_settings: "log_max = \"64MiB\"".to_owned(),
+        store_settings: "log_max = \"64MiB\"\nwrite_buffer = \"16MiB\"".to_owned(),
         ..ClusterOptions::default()
     })
     .unwrap()
@@ -44,13 +45,14 @@ fn small_disk_gives_replicas_away_and_no_mail_is_deferred() {
     let connect = || Smtp::connect_lmtp(PORTS.lmtp);
     let mut lmtp = cluster.member(0).space().within(connect).unwrap().unwrap();
     let mut noise: Vec<u8> = (0..1 << 20).map(|_| rand::random_range(b'0'..=u8::MAX)).collect();
-    let is_relieved = || {
-        let status = status(&cluster, 3);
-        let groups = status["node"]["groups"].as_array().map_or(0, Vec::len);
-        !warns(&status, "% full") || groups <= 1
-    };
+    let usage = || status(&cluster, 3)["node"]["disk_usage"].clone();
+    wait_until(TIMEOUT, "a measurement", || !usage().is_null()).unwrap();
+    let fifth = usage()["total_bytes"].as_u64().unwrap() / 5;
+    let (small, reserve) = (cluster.member(3).disk.as_ref().unwrap(), (SMALL_MEBIBYTES / 16) << 20);
+    // The node's own figure is up to half a second old.
+    let is_relieved = || small.free_bytes().unwrap() + (1 << 20) > fifth + reserve;
     while shard_bytes(&status(&cluster, 0)) < (2 * SMALL_MEBIBYTES) << 20 {
-        for account in cluster.accounts().iter().cycle().take(8) {
+        for account in cluster.accounts() {
             // Identical bodies would be stored once.
             noise.rotate_left(1);
             let mut message =
@@ -69,6 +71,7 @@ fn small_disk_gives_replicas_away_and_no_mail_is_deferred() {
         let view = cluster.view().unwrap();
         assert!(view.nodes.iter().all(|node| !node.disk_full), "{}", cluster.disks());
     }
+    assert!(usage()["replica_bytes"].as_object().unwrap().len() <= 2, "{}", cluster.disks());
     cluster.wait_until_whole().unwrap();
     cluster.verify().unwrap();
 }
