@@ -1968,7 +1968,7 @@ pub enum AdminReply {
     /// Limits, suspension or usage of a domain.
     Hosting { hosting_reply: Box<HostingReply> },
     /// Site settings by name, as TOML text.
-    SiteSettings { site_settings: std::collections::BTreeMap<String, String> },
+    SiteSettings { site_settings: crate::MaskedSettings },
     /// Site settings for editing.
     SettingsExport { settings_export: Box<crate::SettingsExport> },
     /// Changes of the site settings, and the response of each node.

@@ -14,7 +14,7 @@ operations! {
         /// Lists the settings that the cluster stores, without the keys of blocklists.
         List => {
             operation: read "list" in Server;
-            call: list -> BTreeMap<String, String>;
+            call: list -> MaskedSettings;
             reply: SiteSettings { site_settings } => site_settings;
             permission: Site;
             targets: [Target::Site];
@@ -37,7 +37,7 @@ operations! {
         Replace {
             /// Revision from `settings/export`. The request is refused if it is outdated.
             revision: u64,
-            values: BTreeMap<String, Secret>,
+            values: SettingValues,
             #[serde(default)]
             dry_run: bool,
         } => {
@@ -50,6 +50,23 @@ operations! {
             subject: Some(if *dry_run { "dry run" } else { "site settings" }.to_owned());
             log_name: "config-set";
         }
+    }
+}
+
+/// Site settings by name, as TOML text, without the keys of blocklists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MaskedSettings(pub BTreeMap<String, String>);
+
+/// Site settings by name, as TOML text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SettingValues(pub BTreeMap<String, Secret>);
+
+impl<'a> FromIterator<(&'a str, &'a str)> for SettingValues {
+    fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(values: I) -> SettingValues {
+        let secret = |(name, value): (&str, &str)| (name.to_owned(), Secret::new(value.to_owned()));
+        SettingValues(values.into_iter().map(secret).collect())
     }
 }
 

@@ -8,8 +8,9 @@ use mailrook_account_sync::{
     Outcome, Progress, RenameServices, SyncOptions, reconcile, service::has_synced_accounts,
 };
 use mailrook_admin_api::{
-    AccountSyncReport, AdminReply, AdminRequest, NodeSettingsInfo, NodeSettingsResult, Secret,
-    SettingChange, SettingOverrideInfo, SettingsExport, SettingsOutcome, SettingsRequest,
+    AccountSyncReport, AdminReply, AdminRequest, MaskedSettings, NodeSettingsInfo,
+    NodeSettingsResult, Secret, SettingChange, SettingOverrideInfo, SettingsExport,
+    SettingsOutcome, SettingsRequest,
 };
 use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
 use mailrook_config::{Environment, LdapConfig, SiteSettingChange, SiteSettings};
@@ -38,7 +39,9 @@ impl RequestHandler {
         }
         let masked = StoredSettings::read(&*self.directory).await?.values.masked();
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        Ok(AdminReply::SiteSettings { site_settings: masked.iter().map(owned).collect() })
+        Ok(AdminReply::SiteSettings {
+            site_settings: MaskedSettings(masked.iter().map(owned).collect()),
+        })
     }
 
     /// Handles a request that came over this node's Unix socket.
@@ -57,7 +60,8 @@ impl RequestHandler {
                 Ok(AdminReply::SettingsExport { settings_export })
             }
             SettingsRequest::Replace { revision, values, dry_run } => {
-                let values = values.into_iter().map(|(name, value)| (name, value.reveal().into()));
+                let values =
+                    values.0.into_iter().map(|(name, value)| (name, value.reveal().into()));
                 let new = SiteSettings::from_iter(values);
                 // Errors are logged, and may quote a zone.
                 let outcome = self.replace_settings(revision, &new, dry_run).await;

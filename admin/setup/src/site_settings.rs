@@ -1,6 +1,6 @@
 //! Site settings that a setup chooses. They go to the directory, so that all nodes have them.
 
-use mailrook_admin_api::{AdminClient, AdminClientError, Secret, SettingsRequest};
+use mailrook_admin_api::{AdminClient, AdminClientError, SettingsRequest};
 use mailrook_admin_cli::CliError;
 use mailrook_config::{Config, ConfigSource, SiteSettings};
 
@@ -50,8 +50,8 @@ impl Setup<'_> {
         let mut is_stored = false;
         if lists.is_empty() || !own.contains_key(LISTS) {
             let changed = extended(&site, &add(""))?;
-            let values = changed.iter().map(|(name, it)| (name.into(), Secret::new(it.into())));
-            let replace = SettingsRequest::replace(export.revision, values.collect(), false);
+            let replace =
+                SettingsRequest::replace(export.revision, changed.iter().collect(), false);
             match self.runtime.block_on(client.send(replace)) {
                 Ok(_) => (site, is_stored) = (changed, true),
                 Err(AdminClientError::Refused(why)) if site.is_empty() => self

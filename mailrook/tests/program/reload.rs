@@ -108,8 +108,8 @@ async fn reload_applies_a_blocklist_and_a_sieve_limit() {
         |name| ["sieve", "put", "--account", "a@example.test", name, script.to_str().unwrap()];
     node.done(&put("first"));
 
-    let text = std::fs::read_to_string(&node.config).unwrap();
-    std::fs::write(&node.config, text.replace("trusted = ['127.0.0.1']", "trusted = []")).unwrap();
+    let text = std::fs::read_to_string(node.config()).unwrap();
+    std::fs::write(node.config(), text.replace("trusted = ['127.0.0.1']", "trusted = []")).unwrap();
     node.configure(
         "greylist = 'never'\ngreeting_pause = '0s'\n[sieve]\nscripts_max = 1\n\
          [[filter.list]]\nzone = 's3cr3t.dbl.test'\nof = 'domain'\npoints = 0.5\n",

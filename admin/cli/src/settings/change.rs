@@ -1,7 +1,7 @@
 //! `mailrook config set` and `unset`: shows the difference, asks, and reports each node.
 
 use mailrook_admin_api::{
-    NodeSettingsInfo, NodeSettingsResult, Secret, SettingChange, SettingsExport, SettingsOutcome,
+    NodeSettingsInfo, NodeSettingsResult, SettingChange, SettingsExport, SettingsOutcome,
     SettingsRequest,
 };
 use mailrook_config::SiteSettings;
@@ -77,8 +77,7 @@ pub(super) fn replace(
     dry_run: bool,
     context: &Context,
 ) -> Result<SettingsOutcome, CliError> {
-    let values = new.iter().map(|(name, value)| (name.to_owned(), Secret::new(value.to_owned())));
-    context.send(SettingsRequest::replace(export.revision, values.collect(), dry_run))
+    context.send(SettingsRequest::replace(export.revision, new.iter().collect(), dry_run))
 }
 
 /// Shows a dry run, and asks.

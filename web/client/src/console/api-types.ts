@@ -204,9 +204,9 @@ export interface Operations {
   "hosting/limit": { request: { accounts?: LimitSetting | null; domain: Domain; storage_bytes?: LimitSetting | null }; reply: { hosting_reply: { limited: HostingReplyLimited } }; read_only: false };
   "hosting/suspend": { request: { domain: Domain; reason?: string | null }; reply: { hosting_reply: { suspension: HostingReplySuspension } }; read_only: false };
   "hosting/resume": { request: { domain: Domain }; reply: { hosting_reply: { suspension: HostingReplySuspension } }; read_only: false };
-  "settings/list": { request: Record<string, never>; reply: { site_settings: Record<string, string> }; read_only: true };
+  "settings/list": { request: Record<string, never>; reply: { site_settings: MaskedSettings }; read_only: true };
   "settings/export": { request: Record<string, never>; reply: { settings_export: SettingsExport }; read_only: true };
-  "settings/replace": { request: { dry_run?: boolean; revision: number; values: Record<string, Secret> }; reply: { settings_outcome: SettingsOutcome }; read_only: false };
+  "settings/replace": { request: { dry_run?: boolean; revision: number; values: SettingValues }; reply: { settings_outcome: SettingsOutcome }; read_only: false };
 }
 
 export const READ_OPERATIONS: readonly string[] = [
@@ -437,6 +437,7 @@ export type MailboxId = number;
 export type MailboxInfo = { bytes: number; id: string; messages: number; name: string; special_use: string | null; subscribed: boolean; unseen: number };
 export type MailboxLocation = { account: Address; account_id: AccountId; mailbox: string; mailbox_id: MailboxId; uid_validity: UidValidity };
 export type MailboxShare = { mailbox: string; rights: string; with: ShareGrantee };
+export type MaskedSettings = Record<string, string>;
 export type MessageChunk = { next: number | null; octets: string };
 export type MessageCursor = { account: Address | null; message: [AccountId, MailboxId, Uid] | null; unreachable_shards: Array<number> };
 export type MessageCursorInput = { account?: Address | null; message?: [AccountId, MailboxId, Uid] | null; unreachable_shards: Array<number> };
@@ -568,6 +569,7 @@ export type SessionStall = { at: string; cause: string; command: string | null; 
 export type SessionsEnded = { ended: number; ids: Array<string>; unreached: Array<UnreachedNode> };
 export type SettingChange = { name: string; new: string | null; old: string | null };
 export type SettingOverrideInfo = { may_differ: boolean; name: string; origin: string };
+export type SettingValues = Record<string, Secret>;
 export type SettingsExport = { revision: number; values: Record<string, Secret>; variables: Record<string, Secret> };
 export type SettingsOutcome = { changes: Array<SettingChange>; dry_run: boolean; nodes: Array<NodeSettingsInfo>; warnings: Array<string> };
 export type Severity = "broken" | "warning" | "unknown" | "advice" | "good";
