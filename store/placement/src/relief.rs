@@ -67,10 +67,11 @@ pub(crate) fn best_relief(
         let moves = open.filter_map(|(to, _)| {
             let (from, gain) =
                 overfull_sources(cluster, group, &holders, *to, RELIEF_PERCENT).min()?;
-            let rank = (Reverse(gain), to.copies, Reverse(bytes));
-            (!busy.contains(&from)).then_some((rank, (*shard, from, to.node)))
+            Some((from, (Reverse(gain), to.copies, Reverse(bytes)), to.node))
         });
-        moves.min()
+        // One source at a time, because the next may be barred from its best target meanwhile.
+        let (from, rank, to) = moves.min()?;
+        (!busy.contains(&from)).then_some((rank, (*shard, from, to)))
     });
     moves.min().map(|(_, found)| found)
 }

@@ -96,10 +96,9 @@ fn resume_moves(
             cluster.is_reachable(to.node).then_some((from.node, to.node))
         };
         let found = relief(RELIEF_PERCENT).or_else(balance);
-        // The source of a finished move looks like a target, until its replica is dropped.
+        // The source of a finished move looks like a target that has caught up.
         let is_target = |(_, to): &(NodeId, NodeId)| {
             group.learner(*to).is_some_and(|learner| !learner.caught_up)
-                || !cluster.space.exceeds(*to, MOVE_PERCENT)
         };
         let presumed = || relief(RESUME_PERCENT).or_else(unmeasured).filter(is_target);
         if let Some((from, to)) = found.or_else(presumed) {

@@ -102,7 +102,7 @@ impl Site {
         nodes.iter().map(|a| nodes.iter().filter(|b| a < *b && zone(a) == zone(b)).count()).sum()
     }
 
-    /// Runs until nothing moves, and returns the number of replicas that moved twice.
+    /// Runs until nothing moves, and returns the number of new copies that were dropped again.
     fn settle(&mut self) -> usize {
         // All reports show the growth before the first plan.
         (0..3).for_each(|_| drop(self.view()));
@@ -133,12 +133,14 @@ impl Site {
                     PlacementAction::ChangeVoters { shard, voters } if is_whole => {
                         assert_eq!(voters.len(), 3, "{action:?}");
                         assert!(self.zone_pairs(voters) <= self.zone_pairs(&old), "{action:?}");
-                        let left = old.iter().filter(|id| !voters.contains(id));
-                        twice += left.filter(|id| arrived.contains(&(*shard, **id))).count();
-                        let new = voters.iter().filter(|id| !old.contains(id));
-                        arrived.extend(new.map(|id| (*shard, *id)));
+                    }
+                    PlacementAction::DropReplica { shard, node } => {
+                        twice += usize::from(arrived.remove(&(*shard, *node)));
                     }
                     _ => {}
+                }
+                if let PlacementAction::AddLearner { shard, node } = action {
+                    arrived.insert((*shard, *node));
                 }
                 busy_at = step;
             }
