@@ -88,7 +88,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             notes.add(
                 severity,
                 format!("Losing {} stops {mail}.", impact.in_words()),
-                "No zone may hold a majority of a shard's working replicas. Add a node or a witness in a third zone: see docs/guides/cluster/two-sites.md.",
+                "No zone may hold a majority of a shard's working replicas. Add a node or a witness in a third zone, or disk space to those there: see docs/guides/cluster/two-sites.md.",
             );
         }
     }
