@@ -70,7 +70,7 @@ impl<'a> FromIterator<(&'a str, &'a str)> for SettingValues {
     }
 }
 
-/// What the server's configuration consists of, besides its file.
+/// Sources of the server's configuration, besides its file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SettingsExport {
@@ -100,7 +100,7 @@ pub struct SettingChange {
     pub new: Option<String>,
 }
 
-/// What a node has done with the site settings.
+/// Response of a node to the site settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeSettingsInfo {
@@ -111,7 +111,7 @@ pub struct NodeSettingsInfo {
     pub overrides: Vec<SettingOverrideInfo>,
 }
 
-/// Whether a node uses the site settings.
+/// State of the site settings on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
