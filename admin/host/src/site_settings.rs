@@ -16,6 +16,8 @@ pub trait SiteSettingsHost: Send + Sync {
     ) -> BoxFuture<'_, Result<Vec<NodeSettingsReport>, AdminError>>;
     /// Has each node apply the stored settings, and waits for up to ten seconds.
     fn apply(&self) -> BoxFuture<'_, Result<Vec<NodeSettingsReport>, AdminError>>;
+    /// Returns the revision and the values that this node last read from the directory.
+    fn last_read(&self) -> (u64, SiteSettings);
     /// Returns this node's file and environment, as last loaded.
     fn source(&self) -> ConfigSource;
     /// Returns the configuration that is in force on this node, unmasked.

@@ -20,6 +20,9 @@ use tokio::time::timeout;
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 
+/// Time after which an export does without the directory, so that it works without a quorum.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Timeout of the trial sync, which leaves the nodes the rest of a request's minute.
 const TRIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,8 +52,17 @@ impl RequestHandler {
         match request {
             SettingsRequest::List => self.list_settings(request).await,
             SettingsRequest::Export => {
-                let StoredSettings { revision, values } =
-                    StoredSettings::read(&*self.directory).await?;
+                // The revision keeps a change from building on outdated values.
+                let read = timeout(EXPORT_TIMEOUT, StoredSettings::read(&*self.directory)).await;
+                let (revision, values) = match (read, self.host.site_settings()) {
+                    (Ok(Ok(stored)), _) => (stored.revision, stored.values),
+                    (_, Some(host)) => host.last_read(),
+                    (_, None) => {
+                        return Err(AdminError::Unavailable(
+                            "the directory did not answer".to_owned(),
+                        ));
+                    }
+                };
                 let secret = |(name, value): (&str, &str)| (name.into(), Secret::new(value.into()));
                 let names = Environment::of_process().origins().into_iter().map(|(_, name)| name);
                 let read = |name| env::var(&name).ok().map(|value| (name, Secret::new(value)));

@@ -162,6 +162,11 @@ impl SiteSettingsHost for RunningServer {
         self.ask_all_nodes(SettingsRequest::Apply).boxed()
     }
 
+    fn last_read(&self) -> (u64, SiteSettings) {
+        let StoredSettings { revision, values } = self.settings.applied().stored;
+        (revision, values)
+    }
+
     fn source(&self) -> ConfigSource {
         self.settings.applied().source
     }

@@ -79,6 +79,7 @@ fn founders_wait_for_each_other_and_an_empty_node_for_its_namesake() {
         assert!(node.log().contains(remedy));
     };
     start_empty(&mut nodes[2]);
+    until_status_says(&nodes[0], remedy);
     nodes[2].kill();
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&unmounted, &data).unwrap();

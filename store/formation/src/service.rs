@@ -24,11 +24,11 @@ use mailrook_store_api::{
 use mailrook_transport::{
     ChannelBinding, ClusterNetwork, FormationHandler, JoinToken, NodeRequestError,
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::{
     sync::mpsc,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -58,6 +58,9 @@ const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of replacements that wait for their audit entry: one per node of the largest cluster.
 const UNAUDITED_MAX: usize = 1_000;
+
+/// Time after which an empty node that has not asked again counts as stopped.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(30);
 
 const NO_DIRECTORY: &str = "it is starting, or the cluster has no quorum: start the other members, \
                             or see docs/guides/cluster/forming.md if their data is lost";
@@ -97,6 +100,8 @@ pub struct FormationService {
     faults: OnceLock<FaultSource>,
     secret_problem: Mutex<Option<String>>,
     absences: Mutex<Absences>,
+    /// Last refusal to replace a node, with its time.
+    refusal: Mutex<Option<(NodeId, String, Instant)>>,
     replaced: mpsc::Sender<Replacement>,
     unaudited: tokio::sync::Mutex<mpsc::Receiver<Replacement>>,
 }
@@ -112,6 +117,7 @@ impl FormationService {
             faults: OnceLock::new(),
             secret_problem: Mutex::default(),
             absences: Mutex::default(),
+            refusal: Mutex::default(),
             replaced,
             unaudited: unaudited.into(),
         })
@@ -181,6 +187,13 @@ impl FormationService {
         self.secret_problem.lock().clone()
     }
 
+    /// Reason why an empty node is still waiting to replace its unreachable namesake.
+    pub fn waiting_replacement(&self) -> Option<String> {
+        let (former, why, at) = self.refusal.lock().clone()?;
+        let is_absent = !self.absences.lock().of(former).is_zero();
+        (is_absent && at.elapsed() < REFUSAL_SHOWN_FOR).then_some(why)
+    }
+
     /// Waits for the next replacement that this member has made, which the caller must audit.
     pub async fn next_replacement(&self) -> Option<Replacement> {
         self.unaudited.lock().await.recv().await
@@ -213,7 +226,11 @@ impl FormationService {
         if let Some(former) = former {
             self.absences.lock().observe(&member.unreached(&nodes));
             let absent_for = self.absences.lock().of(former.id);
-            member.check_replaceable(former, absent_for, self.faults.get()).await?;
+            let checked = member.check_replaceable(former, absent_for, self.faults.get()).await;
+            if let Err(FormationError::Refused(why)) = &checked {
+                *self.refusal.lock() = Some((former.id, why.clone(), Instant::now()));
+            }
+            checked?;
         }
         let ca = member.credentials.status().issuer;
         let ca = ca.ok_or_else(|| failed("it is renewing its certificate"))?;

@@ -137,6 +137,14 @@ impl RunningServer {
         let secret =
             (self.store.read().as_ref()).and_then(|store| store.formation()?.secret_problem());
         problems.extend(secret.map(|cause| cluster_secret_problem(&name, &cause)));
+        let waiting =
+            (self.store.read().as_ref()).and_then(|store| store.formation()?.waiting_replacement());
+        problems.extend(waiting.map(|why| {
+            let found = format!("A node has started with an empty data directory, and {why}.");
+            Finding::new(Severity::Warning, "node", &name, found)
+                .with_advice("See docs/guides/cluster/forming.md.")
+                .in_subsystem(Subsystem::Replica)
+        }));
         if let Some(node) = self.local_node().map(|store| store.node) {
             let health = node.health();
             problems.extend(latency_problem(&name, &health));

@@ -1,8 +1,8 @@
 """Follows docs/start as a reader would. Usage, as root: follow.py PROGRAM
 
-Each line of an `sh` block must succeed. It applies to the machine `mail`, unless a comment ends like
-"on mail2 and mail3"; install.md applies to all machines. A command in the prose must also occur in a
-block. An `output` block is skipped, and no other kind is allowed, so no file is edited.
+Each line of an `sh` block must succeed. It applies to the machine `mail`, unless a comment ends
+like "on mail2 and mail3"; install.md applies to all machines. A command in the prose must also
+occur in a block. An `output` block is skipped, and no other kind is allowed, so no file is edited.
 
 The sections in OPTIONAL run last. The others must reach the GOALS within COMMANDS_MAX commands,
 counting the Debian package's installation on each machine, but not the CHECKS.
@@ -17,7 +17,6 @@ The differences from a real installation are:
 
 import os
 import re
-import shlex
 import subprocess
 import sys
 import tempfile

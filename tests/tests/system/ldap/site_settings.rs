@@ -92,4 +92,7 @@ fn size_limit_blocklist_and_ldap_filter_change_on_all_nodes() {
     assert_has(&audit, "***.dbl.test");
     let log = fs::read_to_string(site.node.log()).unwrap();
     assert!(!format!("{audit}{log}{shown}").contains(KEY));
+
+    (1..3).for_each(|node| site.node.kill_node(node).unwrap());
+    assert_has(&site.run("config show"), "message_size_max = \"1MB\"  # cluster");
 }
