@@ -184,7 +184,7 @@ fn differences(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) {
         list.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone())
     };
     names.retain(|name| value(&old, name) != value(&new, name));
-    names.retain(|name| !(alone && name.starts_with("cluster.")));
+    names.retain(|name| !(alone && name.starts_with("cluster.") && name != "cluster.may_differ"));
     let live = TakesEffect::OnReload.setting_names();
     names.into_iter().partition(|name| live.contains(name))
 }
