@@ -162,6 +162,7 @@ impl ClusterState {
                 used_bytes: usage.used_bytes,
                 replica_bytes: usage.replica_bytes.clone(),
                 is_freeing: usage.is_freeing,
+                given_up: usage.given_up.clone(),
             };
             record.has_store().then_some((record.id, disk))
         };

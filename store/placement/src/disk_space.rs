@@ -91,7 +91,9 @@ impl<'v> DiskSpace<'v> {
     ) -> Option<usize> {
         let limits = [MOVE_PERCENT, RELIEF_PERCENT, REBUILD_PERCENT];
         let fits = |percent: &u64| self.shard_bytes(shard) < self.room(id, *percent, planned);
-        let is_exempt = shard == ShardId::META || self.is_negligible(shard, id);
+        // Otherwise reclaiming space on a full disk would cost the shard a replica for good.
+        let returns = self.disks.get(&id).is_some_and(|disk| disk.given_up.contains(&shard));
+        let is_exempt = returns || shard == ShardId::META || self.is_negligible(shard, id);
         limits.iter().position(fits).or(is_exempt.then_some(limits.len()))
     }
 

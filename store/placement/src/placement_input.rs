@@ -1,6 +1,6 @@
 //! Input of the planner.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_types::{NodeId, ShardId};
 
@@ -40,6 +40,8 @@ pub struct NodeDisk {
     pub replica_bytes: BTreeMap<ShardId, u64>,
     /// True while `used_bytes` still includes a replica that was dropped.
     pub is_freeing: bool,
+    /// Replicas that the node gave up to make space, expecting to receive them again.
+    pub given_up: BTreeSet<ShardId>,
 }
 
 /// The planner's view of a node.

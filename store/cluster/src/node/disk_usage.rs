@@ -4,7 +4,7 @@
 //! result.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::Path,
     sync::mpsc::Receiver,
@@ -40,6 +40,8 @@ pub struct DiskUsage {
     pub replica_bytes: BTreeMap<ShardId, u64>,
     /// True while `used_bytes` still includes a replica that was dropped.
     pub is_freeing: bool,
+    /// Replicas that the node gave up to make space, and has not received again.
+    pub given_up: BTreeSet<ShardId>,
     /// Days until the disk is full at the last week's growth; `None` without growth or history.
     pub days_left: Option<u64>,
 }
@@ -49,8 +51,15 @@ pub(super) fn run(inner: &NodeInner, stop: &Receiver<()>) {
     let mut growth = DiskGrowth::open(inner.dir.root().join("disk-growth"));
     let (mut last, mut measured_at) = (DiskUsage::default(), Instant::now());
     let (mut dropped, mut reserved_for_bytes) = (DroppedReplicas::default(), 0);
+    let mut given_up = BTreeSet::new();
     loop {
         let groups = inner.groups();
+        for group in &groups {
+            match group.is_given_up() {
+                true => given_up.insert(group.shard()),
+                false => given_up.remove(&group.shard()),
+            };
+        }
         let shards: Vec<ShardId> = groups.iter().map(|group| group.shard()).collect();
         let is_steady = groups.iter().all(|group| {
             let own = inner.network.node_id().0;
@@ -82,6 +91,7 @@ pub(super) fn run(inner: &NodeInner, stop: &Receiver<()>) {
             let replicas = (is_steady && !usage.is_freeing).then_some(shards);
             growth.record(GrowthSample { time_ms: inner.clock.now_ms(), bytes, replicas });
             let left_bytes = usage.total_bytes - usage.used_bytes;
+            usage.given_up.clone_from(&given_up);
             usage.days_left = growth.bytes_per_day().map(|rate| left_bytes / rate);
             *inner.disk_usage.lock() = Some(usage.clone());
             last = usage;

@@ -90,6 +90,7 @@ impl Site {
                 used_bytes: other + unfreed.values().sum::<u64>(),
                 is_freeing: unfreed.len() > replica_bytes.len(),
                 replica_bytes,
+                ..NodeDisk::default()
             };
             view.disks.insert(*id, disk);
         }
@@ -197,8 +198,12 @@ fn next_replica_leaves_a_full_disk_that_cannot_drop_the_last() {
             let replica_bytes =
                 held.map(|group| (group.shard, u64::from(group.shard.0) * 10 * GB)).collect();
             let used_bytes = GB * if id == 3 { used } else { 30 };
-            let disk =
-                NodeDisk { total_bytes: 100 * GB, used_bytes, replica_bytes, is_freeing: false };
+            let disk = NodeDisk {
+                total_bytes: 100 * GB,
+                used_bytes,
+                replica_bytes,
+                ..NodeDisk::default()
+            };
             view.disks.insert(NodeId(id), disk);
         }
         let mut actions = plan(&view).into_iter().map(|planned| planned.action);
@@ -208,6 +213,25 @@ fn next_replica_leaves_a_full_disk_that_cannot_drop_the_last() {
             moves
         );
     }
+}
+
+#[test]
+fn only_a_replica_that_the_node_gave_up_may_fill_it_beyond_90_percent() {
+    let mut model = Model::new(1);
+    (0..2).for_each(|_| model.happen(&Event::Join(0)));
+    let mut view = model.view();
+    let group = &mut view.groups[1];
+    (group.voters, group.assigned_nodes) = ([1, 2].map(NodeId).into(), [1, 2].map(NodeId).into());
+    for id in 1..=3 {
+        let replica_bytes = (id < 3).then_some((ShardId(1), 10 * GB)).into_iter().collect();
+        let (total_bytes, used_bytes) = (100 * GB, 85 * GB);
+        let disk = NodeDisk { total_bytes, used_bytes, replica_bytes, ..NodeDisk::default() };
+        view.disks.insert(NodeId(id), disk);
+    }
+    let rebuild = PlacementAction::AddLearner { shard: ShardId(1), node: NodeId(3) };
+    assert!(plan(&view).iter().all(|planned| planned.action != rebuild));
+    view.disks.get_mut(&NodeId(3)).unwrap().given_up.insert(ShardId(1));
+    assert!(plan(&view).iter().any(|planned| planned.action == rebuild));
 }
 
 #[test]
