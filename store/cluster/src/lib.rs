@@ -23,6 +23,7 @@ mod unfreed_ledger;
 pub use data_dir::{quarantine_path, replace_file};
 pub use disk_reserve::{FileSystemFreeSpace, FreeSpaceSource};
 pub use group::raft::catch_up::CatchUpStatus;
+pub use group::raft::{recovery_count, recovery_term};
 pub use group::{
     AccountWork, COMMAND_BYTES_MAX, ConsensusGroup, GroupChange, GroupError, GroupLoad,
     GroupStatus, GroupWatch, RaftRole, ReplicationProgress,
@@ -37,9 +38,9 @@ pub use node::{
 pub use node::{
     CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, DiskUsage,
     ErasureFailures, ExportPosition, FaultInjection, GarbageStatus, GroupImport, ImportError,
-    ImportPosition, ImportStage, ImportedEntry, Node, NodeEnvironment, NodeOpenError, NodeOptions,
-    NodeStatus, PartIdentity, QuorumRecovery, ReplicaGarbage, ReplicaReport, RestoredPart,
-    StateMachineFactory, import_folder,
+    ImportPosition, ImportStage, ImportedEntry, LogAnchor, Node, NodeEnvironment, NodeOpenError,
+    NodeOptions, NodeStatus, PartIdentity, QuorumRecovery, ReplicaGarbage, ReplicaReport,
+    RestoredPart, StateMachineFactory, SurvivingReplica, import_folder,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use unfreed_ledger::UnfreedMail;

@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn last_running_replica_of_a_leaderless_group_is_named_as_intact() {
+    fn last_running_replica_of_a_leaderless_group_counts_as_its_only_copy() {
         let mut view = with_fronts();
         view.records[0].replicas = [1, 2, 3].map(NodeId).to_vec();
         for id in 1..=3 {
@@ -494,10 +494,7 @@ mod tests {
         let input = view.to_planner_view(|_| Duration::ZERO);
         let missing = &under_replicated_groups(&input)[0];
         assert_eq!(missing.reason, "quorum is lost; stopped or missing on node1, node3");
-        assert!(
-            missing.advice.contains("cluster recover` with an intact one, on node2"),
-            "{missing:?}"
-        );
+        assert!(missing.advice.contains("run `mailrook recover --key"), "{missing:?}");
         assert_eq!(node_loss_impacts(&input)[&NodeId(2)].without_copy, [ShardId(1)]);
     }
 

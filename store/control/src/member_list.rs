@@ -116,6 +116,8 @@ pub struct MemberList {
     generations: Arc<PeerGenerations>,
     old_copies: Mutex<OldCopies>,
     is_old_copy: AtomicBool,
+    /// Nodes that a recovery has declared lost, whatever the directory says.
+    lost: Mutex<BTreeSet<NodeId>>,
     outdated_peers: Mutex<OutdatedPeers>,
     /// False in a test node that poses as an outdated release, and so must admit its like.
     refuses_outdated_peers: bool,
@@ -181,6 +183,7 @@ impl MemberList {
             saving: Mutex::new(()),
             generations,
             old_copies: Mutex::default(),
+            lost: Mutex::default(),
             outdated_peers: Mutex::default(),
             refuses_outdated_peers: true,
             name_observer: drop,
@@ -316,11 +319,27 @@ impl MemberList {
         let mut known = self.nodes.lock().members.clone();
         known.remove(&self.own);
         for (id, known) in &mut known {
+            known.removed |= self.is_lost(*id);
             if let Some(address) = self.address_book.address(*id) {
                 known.address = address;
             }
         }
         known
+    }
+
+    /// Treats nodes as removed until this process ends.
+    pub fn declare_lost(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.lost.lock().extend(nodes);
+    }
+
+    /// True if a recovery has declared the node lost.
+    pub(crate) fn is_lost(&self, node: NodeId) -> bool {
+        self.lost.lock().contains(&node)
+    }
+
+    /// Returns the highest generation that a node has reported.
+    pub fn generation(&self, node: NodeId) -> u64 {
+        self.generations.generation(node)
     }
 
     /// Returns all other members, whether or not they have the store role.
@@ -468,14 +487,15 @@ impl MemberList {
     /// is sufficient proof.
     fn check_not_removed(&self, node: NodeId) -> Result<(), PeerRejection> {
         let nodes = self.nodes.lock();
-        let Some(known) = nodes.members.get(&node).filter(|known| known.removed) else {
+        let known = nodes.members.get(&node);
+        if !known.is_some_and(|known| known.removed) && !self.is_lost(node) {
             return Ok(());
-        };
+        }
         let words = format!(
             "{} {} and cannot rejoin: its data may be missing writes \
              acknowledged since its removal. Its data directory is left unchanged; with an empty \
              data directory, it can join as a new node",
-            known.name,
+            known.map_or_else(|| node.to_string(), |known| known.name.clone()),
             link_errors::NODE_REMOVED
         );
         let code = PeerRejectionCode::Removed;
@@ -494,8 +514,7 @@ impl MemberList {
         let words = format!(
             "the data directory of {name} is an old copy: it reports generation {generation}, but \
              had already reached generation {known_generation}, so it could vote twice or serve \
-             stale mail. `mailrook status` on {name} and docs/guides/operations/vm-snapshots.md \
-             have the remedy{list}"
+             stale mail. `mailrook recover` admits it again{list}"
         );
         PeerRejection { code, message: words }
     }

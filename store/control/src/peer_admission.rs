@@ -132,10 +132,7 @@ impl PeerAdmission {
     /// which a peer that has been down since the copy was made could not detect.
     pub fn set_open_node(&self, node: &Arc<Node>) {
         if self.member_list.is_old_copy() {
-            node.fence(
-                "this data directory was rejected as an old copy; see \
-                 docs/guides/operations/vm-snapshots.md",
-            );
+            node.fence("this data directory was rejected as an old copy: run `mailrook recover`");
         }
         self.set_local_node(LocalNode::Open(Arc::clone(node)));
     }
@@ -335,7 +332,8 @@ impl HandshakePolicy for PeerAdmission {
                 })
             }
         };
-        if !for_good {
+        // Two sides that were recovered without each other must not both stop.
+        if !for_good || self.member_list.is_lost(by) {
             return;
         }
         self.member_list.record_rejection(by, rejection);

@@ -1,4 +1,4 @@
-//! Tracks groups that were recovered from this node's replicas (`mailrook cluster recover`), until
+//! Tracks groups that were recovered from this node's replicas (`mailrook recover`), until
 //! their placement records have been updated.
 //!
 //! No members may be added to these groups until then, because the records still list nodes with
@@ -73,13 +73,15 @@ impl QuorumRecoveredGroups {
         self.shards.lock().iter().copied().collect()
     }
 
-    /// Refuses to add members to a recovered group.
+    /// Refuses to add members to a recovered group, or to drop its replica.
     pub(crate) fn check_membership_change(
         &self,
         request: &ControlRequest,
     ) -> Result<(), GroupError> {
-        let (ControlRequest::AddLearner(shard, _) | ControlRequest::ChangeVoters(shard, _)) =
-            request
+        let (ControlRequest::AddLearner(shard, _)
+        | ControlRequest::ChangeVoters(shard, _)
+        | ControlRequest::DropReplica(shard)
+        | ControlRequest::RemoveReplica(shard, _)) = request
         else {
             return Ok(());
         };
@@ -118,6 +120,8 @@ mod tests {
         let recovered = open();
         let add = ControlRequest::AddLearner(ShardId(3), NodeId(1));
         assert!(recovered.check_membership_change(&add).is_err());
+        let dropped = ControlRequest::DropReplica(ShardId(3));
+        assert!(recovered.check_membership_change(&dropped).is_err());
         assert!(
             recovered
                 .check_membership_change(&ControlRequest::AddLearner(ShardId(1), NodeId(1)))

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    meta::{NodeRecord, NodeState},
+    meta::{NodeRecord, NodeState, SETTING_CLUSTER_SECRETS},
 };
 use mailrook_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const SECRET_HISTORY: Setting<'static, SecretHistory> =
-    Setting::new("cluster-secrets", Codec::VERSIONED);
+    Setting::new(SETTING_CLUSTER_SECRETS, Codec::VERSIONED);
 
 /// Time within which a removal counts as the announced replacement. The member may have crashed in
 /// between, so a later removal is an administrator's.

@@ -73,7 +73,7 @@ pub use part::{AttachmentUsage, PART_KEYS, attachment_usage, mark_part_lost};
 pub use query_handler::{NoOpCheck, answered_version, execute_query, mailbox_version};
 pub use queue::edit::kept_original_body;
 pub use replay::{
-    AccountReplay, account_keys, begin_partial_replay, is_cleanup_key, single_chunk_key,
+    AccountReplay, account_keys, begin_partial_replay, is_cleanup_key, queue_keys, single_chunk_key,
 };
 pub use state_machine::ShardStateMachine;
 pub use stored_chunk::{chunk_part_keys, get as read_stored_chunk};

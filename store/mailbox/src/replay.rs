@@ -6,7 +6,7 @@
 //! snapshot and the commands that affect it. Cleanup is skipped: nothing depends on its timing, and
 //! it would have to read other accounts' data.
 
-use std::{borrow::Cow, collections::HashSet};
+use std::{borrow::Cow, collections::HashSet, ops::Range};
 
 use mailrook_kv::{KeySpace, KvError, StateView};
 use mailrook_types::{AccountId, BlobHash, UploadId};
@@ -16,6 +16,7 @@ use crate::{
     DeliveryAckConfirmation, NewMessageBody, ReplacementMessage, ScriptText, ShardCommand,
     apply::rewind_time,
     key::{self, EXPIRY, PURGE_QUEUE},
+    queue,
     record::ShardRecord,
 };
 
@@ -25,6 +26,11 @@ pub(crate) const CLEANED_UNTIL_MS: i64 = i64::MAX / 4;
 /// Prefix of all keys of an account, in [`KeySpace::Index`] and in [`KeySpace::Detail`].
 pub fn account_keys(account: AccountId) -> Vec<u8> {
     key::account_prefix(account)
+}
+
+/// Range of all keys of the mail queue, in [`KeySpace::Index`].
+pub fn queue_keys() -> Range<Vec<u8>> {
+    vec![queue::key::SUMMARY]..vec![queue::key::ORIGINAL + 1]
 }
 
 /// Key in [`KeySpace::Body`] of a single-chunk body that was sent inline, with a legacy codec.

@@ -16,7 +16,8 @@ use crate::{
 const IN_PROGRESS: &str = "Replicas catch up automatically: `mailrook status` shows the progress.";
 
 /// Advice for failed tables that no current replica can replace.
-const NO_SOURCE: &str = "No intact replica is available. If none returns, restore a backup: see docs/guides/cluster/repair.md.";
+const NO_SOURCE: &str =
+    "No intact replica is available. If none returns, run `mailrook recover --key backup.key`.";
 
 /// Cause and remedy of missing replicas.
 pub(crate) struct Shortage {
@@ -108,16 +109,12 @@ fn lost_quorum(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Shortage {
         reason += &format!("; stopped or missing on {stopped}");
         advice += &format!(" Check the disk and restart Mailrook on {stopped}.");
     }
-    let intact = cluster.current_replicas(group, ReplicaCapabilities::is_intact);
-    advice += &match intact.is_empty() {
-        true => {
-            " If all replicas are lost, restore a backup: see docs/guides/operations/backup.md."
-                .to_owned()
-        }
+    advice += &match down.is_empty() {
+        true => " If that does not help, run `mailrook recover --key backup.key`.".to_owned(),
         false => format!(
-            " If those replicas are permanently lost, use `mailrook cluster recover` with an \
-             intact one, on {}: see docs/guides/cluster/repair.md.",
-            names(&intact)
+            " If they are lost for good, switch them off and run `mailrook recover --lost {} --key \
+             backup.key`.",
+            names(&down).replace(", ", ",")
         ),
     };
     shortage(reason, advice)

@@ -101,7 +101,8 @@ impl<'a, T> Setting<'a, T> {
         (self.decode(stored.as_deref())?).ok_or_else(too_many_conflicts)
     }
 
-    fn decode(&self, stored: Option<&[u8]>) -> Result<Option<T>, StoreError> {
+    /// Decodes a value that was read elsewhere, for example from a backup.
+    pub fn decode(&self, stored: Option<&[u8]>) -> Result<Option<T>, StoreError> {
         stored.map(self.codec.decode).transpose().map_err(|error| {
             StoreError::Internal(format!("the setting {} is damaged: {error}", self.name))
         })

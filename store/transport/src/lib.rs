@@ -35,6 +35,7 @@ pub use rejection::{PeerRejection, PeerRejectionCode};
 pub use tls::{
     AddressCache, ChannelBinding, ConnectError, FEATURE_LEVEL_UNKNOWN, FormationConnection,
     FormationHandler, FormationServer, HandshakePolicy, INTRODUCTION_BYTES_MAX, JOIN_BYTES_MAX,
-    JoinRequestError, JoinRequestHandler, PeerStatus, TlsCredentials, TlsNetwork,
-    TlsNetworkOptions, WIRE_VERSIONS, WireVersionRange, claimed_cluster, request_join,
+    JoinRequestError, JoinRequestHandler, PeerStatus, RecoveryCallError, RecoveryHandler,
+    TlsCredentials, TlsNetwork, TlsNetworkOptions, WIRE_VERSIONS, WireVersionRange,
+    claimed_cluster, request_join,
 };

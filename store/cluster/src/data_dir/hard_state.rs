@@ -269,6 +269,14 @@ impl HardStateGuard {
         self.update(|hard_state| hard_state.generation += 1)
     }
 
+    /// Durably raises the generation above any that a peer may have seen up to `known`.
+    pub(crate) fn raise_generation(&self, known: u64) -> io::Result<()> {
+        let mut content = self.content.lock();
+        content.generation = content.generation.max(known + REPORTED_GENERATION_STEP);
+        drop(content);
+        self.advance_generation()
+    }
+
     /// Blocks writes while the guard is held, to simulate a hung disk.
     #[cfg(test)]
     pub(crate) fn hold_writes(&self) -> parking_lot::MutexGuard<'_, ()> {

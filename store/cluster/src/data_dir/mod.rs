@@ -10,7 +10,8 @@
 //! disk-reserve    size of the automatic disk reserve, once it has grown; see `saved_reserve`
 //! unfreed-mail    disposable counts of expunged mail at the last clean stop; see `unfreed_ledger`
 //! log/            the log shared by all groups: raft-engine's files
-//! groups/SHARD/   one group's state: `current` names its RocksDB directory, `state-1/` is the first one
+//! groups/SHARD/   one group's state: `current` names its RocksDB directory, `state-1/` is the first one;
+//!                 see also `recovery_files`
 //! words/          disposable word index, which `mailrook-search-index` manages
 //! quarantine/     data that was taken out of use, kept for an administrator; `removed-*` is being deleted
 //! ```
@@ -23,6 +24,7 @@ mod clean_stop;
 mod durable_file;
 mod format_file;
 mod hard_state;
+mod recovery_files;
 mod saved_reserve;
 
 use std::{
@@ -185,7 +187,7 @@ impl DataDir {
 
     /// Path of a group's state.
     pub(crate) fn group_path(&self, shard: ShardId) -> PathBuf {
-        self.root.join(GROUPS).join(shard.to_string())
+        DataDir::group_path_in(&self.root, shard)
     }
 
     /// Moves a group's state to the quarantine.
@@ -401,8 +403,8 @@ pub(crate) fn is_data_loss(error: &std::io::Error) -> bool {
 }
 
 /// Advice for the operator when data is damaged and there are no other replicas.
-const RESTORE_ADVICE: &str = "Nothing was changed. Check the disk's health (dmesg, smartctl), keep a copy of the entire data \
- directory, and restore the latest backup into a new one";
+const RESTORE_ADVICE: &str = "Nothing was changed. Check the disk's health (dmesg, smartctl), and run `mailrook recover --key \
+ backup.key`";
 
 /// Error for damaged data in the directory.
 pub(crate) fn damage_error(path: &Path, what: impl Into<String>) -> NodeOpenError {

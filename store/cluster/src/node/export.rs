@@ -144,6 +144,11 @@ impl Node {
         Ok(CommittedEntries::Read(CommittedEntry::read_all(entries, time_ms)))
     }
 
+    /// Position of a replica's tables when this process opened them.
+    pub fn position_at_start(&self, shard: ShardId) -> Option<ExportPosition> {
+        self.inner.positions_at_start.get(&shard).copied()
+    }
+
     /// Retains the entries after `archived` for a backup, as long as the log is within its size
     /// limit. `None` releases them. Does nothing if there is no replica.
     pub fn keep_log_after(&self, shard: ShardId, archived: Option<u64>) {

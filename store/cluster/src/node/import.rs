@@ -22,6 +22,7 @@ use mailrook_kv::{
 };
 use mailrook_types::{NodeId, ShardId};
 use openraft::{Membership, impls::EmptyNode, vote::leader_id_adv::LeaderId};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
 use super::{
@@ -45,7 +46,7 @@ const BLOCK_CACHE_BYTES: usize = 128 << 20;
 const PLAN: &str = "import-plan";
 
 /// Position of a group's state in its log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportPosition {
     /// Index of the last applied entry; 0 for none.
     pub index: u64,
@@ -56,7 +57,7 @@ pub struct ImportPosition {
 }
 
 /// Committed entry of a group's log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportedEntry {
     /// Index of the entry.
     pub index: u64,
@@ -65,7 +66,16 @@ pub struct ImportedEntry {
     /// Timestamp assigned by the leader.
     pub time_ms: i64,
     /// Command for the state machine; empty for an entry without one.
+    #[serde(serialize_with = "serialize_command", deserialize_with = "deserialize_command")]
     pub command: Bytes,
+}
+
+fn serialize_command<S: Serializer>(command: &Bytes, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_bytes(command)
+}
+
+fn deserialize_command<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+    serde_bytes::deserialize::<Vec<u8>, D>(from).map(Bytes::from)
 }
 
 /// Stage of a group's import.
@@ -316,6 +326,11 @@ impl GroupImport {
             term: last.leader_id.term,
             time_ms: applied.time_ms,
         })
+    }
+
+    /// Term of the last entry.
+    pub fn term(&self) -> u64 {
+        self.state.applied().log_id.map_or(0, |last| last.leader_id.term)
     }
 
     /// Writes records of the snapshot.

@@ -29,12 +29,13 @@ mod restored_part;
 mod scrub;
 mod shutdown_purge;
 mod status;
+mod surviving_replicas;
 #[cfg(test)]
 mod tests;
 mod unfreed_mail;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::{
         Arc, Weak,
@@ -65,7 +66,7 @@ pub(crate) use leader_failover::report_lost_leadership;
 pub use machine_clock::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER};
 pub use node_environment::NodeEnvironment;
 pub use node_options::{FaultInjection, NodeOptions};
-pub use quorum_recovery::{QuorumRecovery, ReplicaReport};
+pub use quorum_recovery::QuorumRecovery;
 pub use replica_repair::{RepairStage, ReplicaRepair};
 pub use replicas::CommitPosition;
 pub use restored_part::{PartIdentity, RestoredPart};
@@ -74,6 +75,7 @@ pub use scrub::{
     ScrubRequest, ScrubResponse, Scrubber,
 };
 pub use status::NodeStatus;
+pub use surviving_replicas::{LogAnchor, ReplicaReport, SurvivingReplica};
 
 use crate::{
     ConsensusGroup, GroupLoad, GroupStatus,
@@ -118,6 +120,8 @@ struct NodeInner {
     damaged: Mutex<BTreeMap<ShardId, String>>,
     /// Held while a replica is added or dropped.
     replica_changes: tokio::sync::Mutex<()>,
+    /// Replicas that must not be dropped, because a recovery may continue from them.
+    protected: Mutex<BTreeSet<ShardId>>,
     leader_reports: leader_reports::LeaderReports,
     health: Mutex<health_monitor::PublishedHealth>,
     /// True while the node is transferring its leaderships and accepts no new ones.
@@ -126,6 +130,8 @@ struct NodeInner {
     is_witness: bool,
     /// End of [`NodeOptions::leader_backoff`].
     leader_backoff_until: tokio::time::Instant,
+    /// Position of each replica's tables when the node was opened.
+    positions_at_start: BTreeMap<ShardId, ExportPosition>,
     /// Peers that were known at startup.
     known_nodes: Vec<NodeId>,
     peer_contact: PeerContactGate,

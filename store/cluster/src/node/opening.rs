@@ -19,6 +19,7 @@ use super::{
     maintenance,
     opened_data_dir::{OpenedDataDir, open_data_dir},
     replica_repair,
+    surviving_replicas::stop_if_set_aside,
 };
 use crate::{
     data_dir::{DataDir, io_error},
@@ -124,7 +125,9 @@ async fn start_groups(
         (options.known_nodes.iter().copied()).filter(|other| has_others && *other != own).collect();
     let log_times = opened.states.iter().map(|(_, state)| state.applied_time_ms());
     let clock = MachineClock::new(opened.wall_clock, log_times.max().unwrap_or(0));
+    let positions = opened.states.iter().map(|(shard, state)| (*shard, (&state.applied()).into()));
     let mut inner = NodeInner {
+        positions_at_start: positions.collect(),
         dir: opened.dir,
         hard_state: opened.hard_state,
         log: opened.log,
@@ -148,6 +151,7 @@ async fn start_groups(
         maintenance_since: Mutex::default(),
         damaged: Mutex::new(opened.damaged),
         replica_changes: tokio::sync::Mutex::default(),
+        protected: Default::default(),
         leader_reports: leader_reports::LeaderReports::default(),
         health: Mutex::default(),
         is_leaving: AtomicBool::new(false),
@@ -168,7 +172,10 @@ async fn start_groups(
     let started = join_all(starting).await;
     for (shard, started) in started {
         match started.map_err(|error| error.to_string()) {
-            Ok(group) => drop(inner.groups.get_mut().insert(shard, group)),
+            Ok(group) => {
+                stop_if_set_aside(&inner.dir, &group);
+                inner.groups.get_mut().insert(shard, group);
+            }
             Err(cause) if has_others => {
                 tracing::error!(%shard, cause, "cannot start this node's replica of the group");
                 inner.damaged.get_mut().insert(shard, cause);

@@ -1,10 +1,10 @@
 //! Offline recovery, from a single replica, of groups that have permanently lost their quorum.
 //!
-//! Existing log entries are not modified. A new entry makes this node the only voter. Its term is
-//! higher than any that other replicas can have reached, which marks them as predating the
-//! recovery. At the next startup, this replica elects itself. Entries that other replicas
-//! acknowledged after this replica's last entry are lost, and cannot be identified. Entries on this
-//! replica that were never acknowledged become committed.
+//! A new entry makes this node the only voter. Its term is higher than any that other replicas can
+//! have reached, which marks them as predating the recovery. At the next startup, this replica elects
+//! itself. Entries on this replica that were never acknowledged become committed. Before that, the
+//! replica can take entries that it lacks, or be replaced by a restored one. Each step can be
+//! repeated after a crash.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,65 +17,25 @@ use mailrook_types::{NodeId, ShardId};
 use openraft::{EntryPayload, Membership, impls::EmptyNode, vote::leader_id_adv::LeaderId};
 
 use super::{
-    NodeEnvironment, NodeOpenError, NodeOptions,
+    ImportedEntry, LogAnchor, NodeEnvironment, NodeOpenError, NodeOptions, ReplicaReport,
+    SurvivingReplica,
     opened_data_dir::{OpenedDataDir, open_data_dir},
-    scrub::recorded_damage,
+    surviving_replicas::exported,
 };
 use crate::{
-    data_dir::{DataDir, damage_error},
+    data_dir::{DataDir, io_error},
     group::raft::{
-        Entry, LogCommand, LogId, StoredMembership, Vote, log_position, recovery_term,
-        to_saved_vote,
+        Entry, LogCommand, LogId, Vote, from_saved_vote, log_position, recovery_term, to_saved_vote,
     },
-    log::{
-        RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite, decode_log_id, decode_vote,
-        encode_entry, encode_vote, log_id, visit_entries,
-    },
+    log::{RaftLogRecordKey, RaftLogWrite, encode_entry, encode_log_id, encode_vote, log_id},
     startup_check::log_group_id,
-    state::{AppliedState, GroupStateStore},
+    state::{AppliedState, GroupStateStore, OpenMode},
 };
-
-/// Last log position and membership of a replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaReport {
-    /// Shard of the group.
-    pub shard: ShardId,
-    /// Index of the last entry; 0 if the replica is empty.
-    pub last_index: u64,
-    /// Term of the last entry.
-    pub last_term: u64,
-    /// Log time at the last entry, in Unix milliseconds; 0 if there is none.
-    pub log_time_ms: i64,
-    /// Voters at the last entry.
-    pub voters: BTreeSet<NodeId>,
-    /// Learners at the last entry.
-    pub learners: BTreeSet<NodeId>,
-    /// False if the tables do not open, in which case the replica cannot be recovered.
-    pub has_tables: bool,
-    /// Damage of the tables, if any was found.
-    pub table_damage: Option<String>,
-    /// Number of body chunks that the scrub found damaged and has not repaired.
-    pub damaged_chunks: usize,
-}
-
-impl ReplicaReport {
-    /// True if the replica has received the group's data. Without tables, its voters may be unknown.
-    pub fn has_content(&self) -> bool {
-        !self.voters.is_empty() || (!self.has_tables && self.last_index > 0)
-    }
-}
-
-/// Last position of a replica, considering both its log and its applied state.
-struct ReplicaLog {
-    last: LogId,
-    time_ms: i64,
-    members: StoredMembership,
-    vote: Option<Vote>,
-}
 
 /// Recovery of groups in a data directory.
 pub struct QuorumRecovery {
     data_dir: OpenedDataDir,
+    states: BTreeMap<ShardId, Arc<GroupStateStore>>,
 }
 
 impl QuorumRecovery {
@@ -84,16 +44,24 @@ impl QuorumRecovery {
     /// # Errors
     /// Fails for the same reasons as opening a node, or if there is no data directory.
     pub fn open(data_dir: &Path) -> Result<QuorumRecovery, NodeOpenError> {
-        if DataDir::read_identity_of(data_dir)?.is_none() {
-            let text = format!("{} contains no data to recover", data_dir.display());
+        // A fixed reserve would reset the automatic one.
+        let options = NodeOptions { grows_disk_reserve: true, ..NodeOptions::new(data_dir) };
+        QuorumRecovery::open_with_environment(&options, NodeEnvironment::default())
+    }
+
+    /// Opens the data directory in a custom environment, for simulations.
+    ///
+    /// # Errors
+    /// See [`QuorumRecovery::open`].
+    pub fn open_with_environment(
+        options: &NodeOptions,
+        environment: NodeEnvironment,
+    ) -> Result<QuorumRecovery, NodeOpenError> {
+        if DataDir::read_identity_of(&options.data_dir)?.is_none() {
+            let text = format!("{} contains no data to recover", options.data_dir.display());
             return Err(NodeOpenError::Options(text));
         }
-        let options = NodeOptions {
-            // A fixed reserve would reset the automatic one.
-            grows_disk_reserve: true,
-            ..NodeOptions::new(data_dir)
-        };
-        let mut data_dir = open_data_dir(&options, NodeEnvironment::default(), true)?;
+        let mut data_dir = open_data_dir(options, environment, true)?;
         // Replicas that cannot even run log-only must not block the recovery of the others.
         for (shard, cause) in std::mem::take(&mut data_dir.damaged) {
             let (engine, path) = (&data_dir.state_engine, data_dir.dir.group_path(shard));
@@ -101,8 +69,8 @@ impl QuorumRecovery {
             let state = GroupStateStore::without_tables(engine, &path, shard, unknown, cause);
             data_dir.states.push((shard, state));
         }
-        data_dir.states.sort_by_key(|(shard, _)| *shard);
-        Ok(QuorumRecovery { data_dir })
+        let states = data_dir.states.drain(..).map(|(shard, state)| (shard, Arc::new(state)));
+        Ok(QuorumRecovery { states: states.collect(), data_dir })
     }
 
     /// Id of this node.
@@ -115,15 +83,17 @@ impl QuorumRecovery {
         self.data_dir.dir.identity().cluster_id
     }
 
-    /// All replicas in the data directory. This reads all their records other than bodies.
+    /// Lists all replicas in the data directory.
+    pub fn surviving_replicas(&self) -> Vec<SurvivingReplica> {
+        self.states.keys().filter_map(|shard| self.replica(*shard).ok()).collect()
+    }
+
+    /// Describes all replicas. This reads all their records other than bodies.
     ///
     /// # Errors
     /// Fails if the log is damaged.
     pub fn replicas(&self) -> Result<Vec<ReplicaReport>, NodeOpenError> {
-        let states = self.data_dir.states.iter();
-        states
-            .map(|(shard, state)| Ok(self.read_replica(*shard, state)?.report(*shard, state)))
-            .collect()
+        self.surviving_replicas().iter().map(|replica| replica.report(true)).collect()
     }
 
     /// Makes this node the group's only voter, effective at its next startup. `first_command` is
@@ -136,155 +106,214 @@ impl QuorumRecovery {
         shard: ShardId,
         first_command: Option<Bytes>,
     ) -> Result<(), NodeOpenError> {
-        let unusable = |cause: &str| NodeOpenError::Group { shard, cause: cause.to_owned() };
-        let mut states = self.data_dir.states.iter();
-        let state = states.find(|(known, _)| *known == shard);
-        let (_, state) = state.ok_or_else(|| unusable("this node has no replica of the group"))?;
-        let replica = self.read_replica(shard, state)?;
-        if let Some(suspension) = state.suspension() {
-            return Err(unusable(&suspension.cause));
-        }
-        if replica.members.voter_ids().next().is_none() {
-            return Err(unusable("the replica is empty: it never received the group's data"));
-        }
-        if state.applied().log_id > Some(replica.last) {
-            let text = "a snapshot installation was interrupted: start the server once, stop it, and try again";
-            return Err(unusable(text));
-        }
-        self.append_recovery_entries(shard, &replica, first_command)
+        let replica = self.replica(shard)?;
+        let end = replica.log_end().map_err(|error| replica.failure(error))?;
+        self.recover_after(shard, end.term, [], first_command.into_iter().collect())
     }
 
-    fn append_recovery_entries(
+    /// Like [`QuorumRecovery::recover`], in the first recovery after `term`, unless that has been
+    /// done. The replica first takes the `batches` of consecutive entries that it lacks, which replace
+    /// its own unapplied ones if they differ.
+    ///
+    /// # Errors
+    /// Fails if there is no usable replica, or if the entries do not continue its log.
+    pub fn recover_after(
         &self,
         shard: ShardId,
-        replica: &ReplicaLog,
-        first_command: Option<Bytes>,
+        term: u64,
+        batches: impl IntoIterator<Item = Result<Vec<ImportedEntry>, NodeOpenError>>,
+        first_commands: Vec<Bytes>,
     ) -> Result<(), NodeOpenError> {
-        let own = self.node_id().0;
-        let known = replica.vote.map_or(0, |vote| vote.leader_id.term);
-        let term = recovery_term(known.max(replica.last.leader_id.term));
-        let vote = Vote { leader_id: LeaderId { term, node_id: own }, committed: true };
-        let sole_member =
-            Membership::new(vec![BTreeSet::from([own])], BTreeMap::from([(own, EmptyNode {})]))
-                .map_err(|error| self.damage_error(shard, error))?;
-        let mut payloads = vec![EntryPayload::Membership(sole_member)];
-        payloads.extend(
-            first_command
-                .map(|bytes| EntryPayload::Normal(LogCommand { time_ms: replica.time_ms, bytes })),
-        );
-        let entries: Vec<Entry> = (replica.last.index + 1..)
-            .zip(payloads)
-            .map(|(index, payload)| Entry { log_id: log_id(term, own, index), payload })
-            .collect();
-        let last = entries.last().map_or(replica.last, |entry| entry.log_id);
+        let (replica, term, own) = (self.replica(shard)?, recovery_term(term), self.node_id().0);
+        let end = replica.log_end().map_err(|error| replica.failure(error))?;
+        if end.last.leader_id.term < term {
+            check_usable(&replica, end.last, end.members.voter_ids().next().is_some())?;
+            let vote = Vote { leader_id: LeaderId { term, node_id: own }, committed: true };
+            let mut log = Appender::new(&replica, vote, end.last, end.time_ms);
+            for batch in batches {
+                batch?.into_iter().try_for_each(|entry| log.replay(entry))?;
+                log.write_unless_behind()?;
+            }
+            let voters = vec![BTreeSet::from([own])];
+            let sole_member = Membership::new(voters, BTreeMap::from([(own, EmptyNode {})]));
+            let sole_member = sole_member.map_err(|error| replica.failure(error))?;
+            log.push(vote.leader_id, EntryPayload::Membership(sole_member));
+            for bytes in first_commands {
+                let command = LogCommand { time_ms: log.time_ms, bytes };
+                log.push(vote.leader_id, EntryPayload::Normal(command));
+            }
+            log.write_unless_behind()?;
+            self.save_end(shard, vote, log.last)?;
+        }
+        self.data_dir.dir.set_aside(shard, false)
+    }
+
+    /// Replaces this node's replica, if it has one, with that in the finished import at `imported`.
+    /// The old one is quarantined. The group must be recovered next.
+    ///
+    /// # Errors
+    /// Fails if files cannot be moved or written.
+    pub fn install(&mut self, shard: ShardId, imported: &Path) -> Result<(), NodeOpenError> {
+        let OpenedDataDir { dir, hard_state, log, state_engine, .. } = &self.data_dir;
+        let failure = |cause: String| NodeOpenError::Group { shard, cause };
+        let log = log.store().map_err(|error| failure(error.to_string()))?;
+        let unsaved = |source| io_error("writing", &dir.hard_state_path(), source);
+        let from = DataDir::group_path_in(imported, shard);
+        if from.exists() {
+            if let Some(old) = self.states.remove(&shard) {
+                // Damaged tables may fail to flush.
+                drop(old.close());
+            }
+            dir.save_log(shard, &*log)?;
+            hard_state.drop_replica(shard).map_err(unsaved)?;
+            dir.replace_group(shard, &from)?;
+        }
+        // Until the hard state lists the replica, a node ignores its files.
+        if hard_state.content().groups.contains_key(&shard) {
+            return Ok(());
+        }
+        let path = dir.group_path(shard);
+        let state = GroupStateStore::open(state_engine, &path, shard, OpenMode::Existing)?;
+        let last = state.applied().log_id.ok_or_else(|| failure("it is empty".to_owned()))?;
+        let old_vote = hard_state.content().dropped_votes.get(&shard).copied().flatten();
+        let vote = Vote { leader_id: last.leader_id, committed: true };
+        let vote = old_vote.filter(|old| *old > to_saved_vote(&vote)).map_or(vote, from_saved_vote);
         let group = log_group_id(shard);
-        // Write both atomically: an entry with a higher term than the vote would be treated as
-        // damage.
-        let writes = vec![
-            RaftLogWrite::PutRecord {
-                group,
-                key: RaftLogRecordKey::Vote,
-                value: encode_vote(&vote),
-            },
-            RaftLogWrite::Append { group, entries: entries.iter().map(encode_entry).collect() },
+        let put = |key, value| RaftLogWrite::PutRecord { group, key, value };
+        let records = [
+            put(RaftLogRecordKey::Vote, encode_vote(&vote)),
+            put(RaftLogRecordKey::LastPurged, encode_log_id(&last)),
         ];
-        self.store(shard)?
-            .write_synced(&writes)
-            .map_err(|error| self.damage_error(shard, error))?;
-        let hard_state = &self.data_dir.hard_state;
-        let saved = hard_state
-            .raise_votes(&[(shard, to_saved_vote(&vote))])
-            .and_then(|()| hard_state.raise_last_durable(&[(shard, log_position(&last))]));
-        saved.map_err(|source| {
-            crate::data_dir::io_error("writing", &self.data_dir.dir.hard_state_path(), source)
-        })
+        let written = log.write_synced(&[RaftLogWrite::DeleteGroup { group }]);
+        written.and(log.write_synced(&records)).map_err(|error| failure(error.to_string()))?;
+        hard_state.add_replica(shard, true, None).map_err(unsaved)?;
+        self.states.insert(shard, Arc::new(state));
+        self.save_end(shard, vote, last)
+    }
+
+    /// Raises the generation, so that peers that have seen `known` admit this old copy again.
+    ///
+    /// # Errors
+    /// Fails if the hard state file cannot be written.
+    pub fn raise_generation(&self, known: u64) -> Result<(), NodeOpenError> {
+        let raised = self.data_dir.hard_state.raise_generation(known);
+        raised.map_err(|source| io_error("writing", &self.data_dir.dir.hard_state_path(), source))
     }
 
     /// Closes the data directory.
     pub fn close(self) {
-        let OpenedDataDir { dir, log, states, .. } = self.data_dir;
-        drop(states);
-        log.close();
-        dir.release();
+        drop(self.states);
+        self.data_dir.log.close();
+        self.data_dir.dir.release();
     }
 
-    fn read_replica(
-        &self,
-        shard: ShardId,
-        state: &GroupStateStore,
-    ) -> Result<ReplicaLog, NodeOpenError> {
-        let store = self.store(shard)?;
-        let damaged = |error: RaftLogError| self.damage_error(shard, error);
-        let group = log_group_id(shard);
-        let read = |key, what: fn(&[u8]) -> Result<LogId, RaftLogError>| {
-            let bytes = store.read_record(group, key);
-            bytes.map(|bytes| what(&bytes)).transpose()
-        };
-        let purged = read(RaftLogRecordKey::LastPurged, decode_log_id).map_err(damaged)?;
-        let vote = store.read_record(group, RaftLogRecordKey::Vote);
-        let vote = vote.map(|bytes| decode_vote(&bytes)).transpose();
-        let applied = state.applied();
-        let mut replica = ReplicaLog {
-            last: purged.unwrap_or_else(|| log_id(0, 0, 0)),
-            time_ms: applied.time_ms,
-            members: applied.membership,
-            vote: vote.map_err(damaged)?,
-        };
-        replica.read_log(&*store, group).map_err(damaged)?;
-        Ok(replica)
+    fn replica(&self, shard: ShardId) -> Result<SurvivingReplica, NodeOpenError> {
+        let cause = "this node has no replica of the group".to_owned();
+        let state = self.states.get(&shard).ok_or(NodeOpenError::Group { shard, cause })?;
+        let (log, state) = (Arc::clone(&self.data_dir.log), Arc::clone(state));
+        let is_set_aside = self.data_dir.dir.is_set_aside(shard);
+        Ok(SurvivingReplica { shard, log, state, is_set_aside })
     }
 
-    fn store(&self, shard: ShardId) -> Result<Arc<dyn RaftLogStore>, NodeOpenError> {
-        let store = self.data_dir.log.store();
-        store.map_err(|error| self.damage_error(shard, error))
-    }
-
-    fn damage_error(&self, shard: ShardId, what: impl ToString) -> NodeOpenError {
-        damage_error(&self.data_dir.dir.log_path(), format!("group {shard}: {}", what.to_string()))
+    fn save_end(&self, shard: ShardId, vote: Vote, last: LogId) -> Result<(), NodeOpenError> {
+        let hard_state = &self.data_dir.hard_state;
+        let saved = hard_state
+            .raise_votes(&[(shard, to_saved_vote(&vote))])
+            .and_then(|()| hard_state.raise_last_durable(&[(shard, log_position(&last))]));
+        saved.map_err(|source| io_error("writing", &self.data_dir.dir.hard_state_path(), source))
     }
 }
 
-impl ReplicaLog {
-    /// Reads the log to its end.
-    fn read_log(&mut self, store: &dyn RaftLogStore, group: u64) -> Result<(), RaftLogError> {
-        let Some((first, last)) = store.entry_bounds(group) else {
-            return Ok(());
-        };
-        // Purged entries may still be in the files.
-        let first = first.max(self.last.index);
-        visit_entries(store, group, first, last, |entry| {
-            self.last = self.last.max(entry.log_id);
-            match entry.payload {
-                EntryPayload::Normal(command) => {
-                    self.time_ms = self.time_ms.max(command.time_ms);
-                }
-                EntryPayload::Membership(members)
-                    if Some(entry.log_id) > *self.members.log_id() =>
-                {
-                    self.members = StoredMembership::new(Some(entry.log_id), members);
-                }
-                EntryPayload::Membership(_) | EntryPayload::Blank => {}
-            }
-        })
+fn check_usable(
+    replica: &SurvivingReplica,
+    last: LogId,
+    has_voters: bool,
+) -> Result<(), NodeOpenError> {
+    let cause = match replica.state.suspension() {
+        Some(suspension) => &suspension.cause,
+        None if !has_voters => "the replica is empty: it never received the group's data",
+        None if replica.state.applied().log_id > Some(last) => {
+            "a snapshot installation was interrupted: start the server once, stop it, and try again"
+        }
+        None => return Ok(()),
+    };
+    Err(replica.failure(cause))
+}
+
+/// Writer of a replica's log during its recovery.
+struct Appender<'a> {
+    replica: &'a SurvivingReplica,
+    vote: Vote,
+    /// End of the log when it was opened.
+    old_end: LogId,
+    /// Entry that the next one follows.
+    last: LogId,
+    time_ms: i64,
+    /// True once an entry was new to the replica.
+    is_appending: bool,
+    unwritten: Vec<Entry>,
+}
+
+impl<'a> Appender<'a> {
+    fn new(replica: &'a SurvivingReplica, vote: Vote, last: LogId, time_ms: i64) -> Self {
+        let unwritten = Vec::new();
+        Appender { replica, vote, old_end: last, last, time_ms, is_appending: false, unwritten }
     }
 
-    fn report(&self, shard: ShardId, state: &GroupStateStore) -> ReplicaReport {
-        let recorded = state.current_folder().map(|folder| recorded_damage(&folder));
-        let (file_damage, damaged_chunks) = recorded.unwrap_or_default();
-        let unreadable = state.verify_records().err().map(|error| error.to_string());
-        let voters: BTreeSet<NodeId> = self.members.voter_ids().map(NodeId).collect();
-        let nodes = self.members.membership().nodes();
-        let learners = nodes.map(|(id, _)| NodeId(*id));
-        ReplicaReport {
-            shard,
-            last_index: self.last.index,
-            last_term: self.last.leader_id.term,
-            log_time_ms: self.time_ms,
-            learners: learners.filter(|id| !voters.contains(id)).collect(),
-            voters,
-            has_tables: !state.is_suspended(),
-            table_damage: unreadable.or(file_damage),
-            damaged_chunks,
+    /// Appends an entry from another copy of the log, unless the replica has it.
+    fn replay(&mut self, entry: ImportedEntry) -> Result<(), NodeOpenError> {
+        let (replica, index) = (self.replica, entry.index);
+        let read = |index| replica.entries_from(index, 1).map_err(|error| replica.failure(error));
+        if index <= self.last.index {
+            if self.is_appending || index <= replica.state.applied_index() {
+                return Ok(());
+            }
+            let own = read(index)?.pop();
+            if own.is_some_and(|own| LogAnchor::from(&entry).matches(&exported(own))) {
+                return Ok(());
+            }
+            let before = read(index - 1)?.pop().map(|before| before.log_id);
+            self.last = before.or(replica.state.applied().log_id).unwrap_or(self.last);
         }
+        if index != self.last.index + 1 || entry.term < self.last.leader_id.term {
+            return Err(replica.failure(format!("entry {index} does not continue the Raft log")));
+        }
+        // The archive does not name leaders. Any node keeps the log in order.
+        let leader = LeaderId { term: entry.term, node_id: self.last.leader_id.node_id };
+        self.time_ms = self.time_ms.max(entry.time_ms);
+        let payload = match entry.command.is_empty() {
+            true => EntryPayload::Blank,
+            false => {
+                EntryPayload::Normal(LogCommand { time_ms: entry.time_ms, bytes: entry.command })
+            }
+        };
+        self.push(leader, payload);
+        Ok(())
+    }
+
+    fn push(
+        &mut self,
+        leader: LeaderId<u64, u64>,
+        payload: EntryPayload<LogCommand, Membership<u64, EmptyNode>>,
+    ) {
+        self.last = log_id(leader.term, leader.node_id, self.last.index + 1);
+        self.is_appending = true;
+        self.unwritten.push(Entry { log_id: self.last, payload });
+    }
+
+    /// Writes the new entries, unless the log would end earlier than it did: after a crash, that
+    /// would count as damage, as would an entry with a higher term than the vote.
+    fn write_unless_behind(&mut self) -> Result<(), NodeOpenError> {
+        if self.unwritten.is_empty() || log_position(&self.last) < log_position(&self.old_end) {
+            return Ok(());
+        }
+        let (group, value) = (log_group_id(self.replica.shard), encode_vote(&self.vote));
+        let entries = self.unwritten.drain(..).map(|entry| encode_entry(&entry)).collect();
+        let writes = [
+            RaftLogWrite::PutRecord { group, key: RaftLogRecordKey::Vote, value },
+            RaftLogWrite::Append { group, entries },
+        ];
+        let written = self.replica.log.store().and_then(|log| log.write_synced(&writes));
+        written.map_err(|error| self.replica.failure(error))
     }
 }

@@ -135,6 +135,7 @@ impl NodeInner {
         started.inherit_archived_index(old);
         started.record_restart();
         self.groups.write().insert(shard, Arc::clone(&started));
+        super::surviving_replicas::stop_if_set_aside(&self.dir, &started);
         // The node may have been fenced meanwhile.
         if let Err(error) = self.check_fence() {
             started.stop(&error.to_string());

@@ -235,6 +235,9 @@ impl NodeInner {
         reached: Option<CommitPosition>,
     ) -> Result<(), GroupError> {
         let _one = self.replica_changes.lock().await;
+        if self.protected.lock().contains(&shard) {
+            return Err(refusal("a recovery of the group is under way".to_owned()));
+        }
         let group = self.groups.write().remove(&shard);
         self.leader_reports.forget(shard);
         let is_spare = reached.is_some_and(|reached| {
@@ -255,6 +258,16 @@ impl NodeInner {
         // unlisted one may leave files behind.
         let inner = Arc::clone(self);
         let dropped = run_blocking(move || {
+            if !is_spare && let Ok(log) = inner.log.store() {
+                match inner.dir.save_log(shard, &*log) {
+                    // A replica that a recovery has passed over may be the only copy of its history.
+                    Err(error) if inner.dir.is_set_aside(shard) => {
+                        return Err(std::io::Error::other(error));
+                    }
+                    Err(error) => tracing::warn!(%shard, %error, "cannot quarantine the Raft log"),
+                    Ok(()) => {}
+                }
+            }
             inner.hard_state.drop_replica(shard)?;
             let removed = match is_spare {
                 true => inner.dir.remove_group(shard),

@@ -637,7 +637,7 @@ fn no_replica_is_promised_from_failed_tables() {
     let missing = &under_replicated_groups(&cluster)[0];
     assert!(!missing.reason.contains("will receive"), "{missing:?}");
     assert!(!missing.advice.contains("automatically"), "{missing:?}");
-    assert!(missing.advice.contains("restore a backup"), "{missing:?}");
+    assert!(missing.advice.contains("recover --key"), "{missing:?}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Server side of connection setup: the TLS handshake, followed by a hello, or a join, formation or
-//! relay request.
+//! Server side of connection setup: the TLS handshake, followed by a hello, or a join, formation,
+//! recovery or relay request.
 //!
 //! Until a connection has presented a certificate and a valid hello, it occupies one of a limited
 //! number of handshake slots, subject to a short timeout.
@@ -25,7 +25,7 @@ use super::{
     frame::{Frame, FrameDecoder, FrameKind},
     handshake_slots::{HandshakeSlot, HandshakeSlots, HandshakeSource},
     hello::{HELLO_BYTES_MAX, NodeHello},
-    join_request, relay,
+    join_request, recovery, relay,
     request_server::RequestServer,
     tcp,
     tls_network::NetworkState,
@@ -114,6 +114,10 @@ async fn handle_connection(
             None => Err("it belongs to a cluster, but has no cluster.secret_file".into()),
         },
         (FrameKind::Hello, Some(certificate)) => check_hello(shared, &certificate, frame).await,
+        (FrameKind::Recover, Some(certificate)) => {
+            drop(slot);
+            return recovery::answer(shared, tls, decoder, &certificate).await;
+        }
         (FrameKind::Relay, Some(certificate)) => {
             let to = NodeId(frame.id);
             match check_hello(shared, &certificate, frame).await {

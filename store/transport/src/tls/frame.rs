@@ -16,6 +16,7 @@
 //! | 5 | relay | client | its hello; the id is the node to connect to; see [`super::relay`] |
 //! | 6 | relayed | server | empty: all further bytes are copied to and from that node |
 //! | 7 | form | client without a certificate | the request; see [`super::formation`] |
+//! | 8 | recover | both | empty: one request and its reply follow; see [`super::recovery`] |
 //! | 16 | request | client | the request |
 //! | 17 | reply | server | the reply |
 //! | 18 | failure | server | text: the handler's error |
@@ -48,6 +49,7 @@ pub(crate) enum FrameKind {
     Relay = 5,
     Relayed = 6,
     Form = 7,
+    Recover = 8,
     Request = 16,
     Reply = 17,
     Failure = 18,
@@ -61,7 +63,7 @@ pub(crate) enum FrameKind {
 }
 
 impl FrameKind {
-    const ALL: [FrameKind; 17] = [
+    const ALL: [FrameKind; 18] = [
         FrameKind::Hello,
         FrameKind::Reject,
         FrameKind::Join,
@@ -69,6 +71,7 @@ impl FrameKind {
         FrameKind::Relay,
         FrameKind::Relayed,
         FrameKind::Form,
+        FrameKind::Recover,
         FrameKind::Request,
         FrameKind::Reply,
         FrameKind::Failure,

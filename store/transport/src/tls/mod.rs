@@ -29,6 +29,7 @@ mod link_report;
 mod peer;
 mod peer_verifier;
 mod probe;
+mod recovery;
 mod relay;
 mod request_server;
 mod stream;
@@ -43,6 +44,7 @@ pub use formation::{ChannelBinding, FormationConnection, FormationHandler, Forma
 pub use join_request::{JOIN_BYTES_MAX, JoinRequestError, JoinRequestHandler, request_join};
 pub use peer::PeerStatus;
 pub use probe::claimed_cluster;
+pub use recovery::{RecoveryCallError, RecoveryHandler};
 pub use tls_network::{
     FEATURE_LEVEL_UNKNOWN, HandshakePolicy, INTRODUCTION_BYTES_MAX, TlsNetwork, TlsNetworkOptions,
     WIRE_VERSIONS, WireVersionRange,

@@ -33,6 +33,7 @@ use super::{
     link_report::BrokenLink,
     peer::{ClusterPeer, PeerStatus},
     probe::probe,
+    recovery::{self, RecoveryCallError, RecoveryHandler},
     relay::RELAYED_CONNECTIONS_MAX,
     stream,
     topology::Topology,
@@ -153,6 +154,7 @@ pub(crate) struct NetworkState {
     pub(crate) handshake_policy: Arc<dyn HandshakePolicy>,
     pub(crate) join_handler: Option<Arc<dyn JoinRequestHandler>>,
     pub(crate) formation_handler: OnceLock<Arc<dyn FormationHandler>>,
+    pub(crate) recovery_handler: OnceLock<Arc<dyn RecoveryHandler>>,
     /// Other clusters that the latest probes have found, by address.
     foreign_clusters: Mutex<HashMap<String, u128>>,
     pub(crate) join_permits: Semaphore,
@@ -325,6 +327,7 @@ impl TlsNetwork {
             handshake_policy: options.handshake_policy,
             join_handler: options.join_handler,
             formation_handler: OnceLock::new(),
+            recovery_handler: OnceLock::new(),
             foreign_clusters: Mutex::default(),
             join_permits: Semaphore::new(JOIN_REQUESTS_MAX),
             relay_permits: Semaphore::new(RELAYED_CONNECTIONS_MAX),
@@ -346,6 +349,24 @@ impl TlsNetwork {
     /// Serves formation requests, which are otherwise refused. Only the first call has an effect.
     pub fn set_formation_handler(&self, handler: Arc<dyn FormationHandler>) {
         let _ = self.shared.formation_handler.set(handler);
+    }
+
+    /// Serves recovery requests, which are otherwise refused. Only the first call has an effect.
+    pub fn set_recovery_handler(&self, handler: Arc<dyn RecoveryHandler>) {
+        let _ = self.shared.recovery_handler.set(handler);
+    }
+
+    /// Sends a recovery request to a node at `address`, even if either refuses the other's hello.
+    ///
+    /// # Errors
+    /// Fails if the node does not reply.
+    pub async fn call_recovery(
+        &self,
+        to: NodeId,
+        address: &str,
+        request: Bytes,
+    ) -> Result<Bytes, RecoveryCallError> {
+        recovery::call(&self.shared, to, address, request).await
     }
 
     /// Returns the ID of another cluster, if the latest [probe](TlsNetwork::probe) of an unreachable

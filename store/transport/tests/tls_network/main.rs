@@ -10,6 +10,7 @@ mod links;
 mod probing;
 mod proxy;
 mod raw;
+mod recovery;
 mod relay;
 mod rig;
 mod slow_clock;

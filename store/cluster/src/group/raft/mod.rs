@@ -45,7 +45,8 @@ pub(crate) use peer_contact_gate::PeerContactGate;
 pub(crate) use raft_group::{RaftGroup, RaftGroupOptions, ReplicaOrigin};
 pub(crate) use rebuild::TableCondition;
 pub(crate) use replica_state::StopCause;
-pub(crate) use sender_check::recovery_term;
+pub use sender_check::{recovery_count, recovery_term};
+pub(crate) use skip_ledger::SkipLedger;
 pub(crate) use snapshot_sender::SnapshotSender;
 pub(crate) use types::{
     Entry, LogCommand, LogId, StoredMembership, Vote, from_saved_vote, log_position, to_saved_vote,

@@ -599,9 +599,14 @@ impl RaftGroup {
     }
 
     /// Stops Raft at once, without draining proposals.
-    pub(crate) async fn stop_for_restart(&self) {
+    pub(crate) async fn stop_raft(&self) {
         // An error means that Raft had already failed, which was reported then.
         drop(self.raft.shutdown().await);
+    }
+
+    /// Like [`RaftGroup::stop_raft`], for a replica that is opened again.
+    pub(crate) async fn stop_for_restart(&self) {
+        self.stop_raft().await;
         self.replica_state.stop("the replica is restarting");
     }
 
@@ -609,6 +614,11 @@ impl RaftGroup {
     pub(crate) fn stop(&self, cause: &str) {
         tracing::error!(shard = %self.shard, cause, "a replica was stopped after an error");
         self.replica_state.stop(cause);
+    }
+
+    /// Stops the replica, which this process then does not restart.
+    pub(crate) fn stop_permanently(&self, cause: &str) {
+        self.replica_state.stop_stale(cause);
     }
 
     /// Stops the replica so that the controller replaces it. A log-only replica is stopped

@@ -24,12 +24,12 @@ use super::{raft_group::RaftGroup, replica_state::ReplicaState, wire::WireVote};
 const ELECTION_BITS: u32 = 32;
 
 /// Number of quorum recoveries that preceded `term`.
-pub(crate) fn recovery_count(term: u64) -> u64 {
+pub fn recovery_count(term: u64) -> u64 {
     term >> ELECTION_BITS
 }
 
 /// Returns the first term to use after a quorum recovery, if the group had reached `term`.
-pub(crate) fn recovery_term(term: u64) -> u64 {
+pub fn recovery_term(term: u64) -> u64 {
     (recovery_count(term) + 1) << ELECTION_BITS
 }
 

@@ -18,7 +18,7 @@ const TRACKED_ENTRIES: u64 = 1000;
 
 /// High-water mark and skipped entries of a replica. The caller saves it after each change.
 #[derive(Debug)]
-pub(super) struct SkipLedger {
+pub(crate) struct SkipLedger {
     /// Last entry that may have taken effect. While no mark is kept, this covers earlier runs only.
     high_water: u64,
     /// Entry up to which the mark is kept; `None` if none is kept.
@@ -33,7 +33,7 @@ enum StoredSkipLedger {
 
 impl SkipLedger {
     /// Loads the ledger of a log that ends at `last_index`. An unreadable record proves nothing.
-    pub(super) fn load(record: Option<&[u8]>, vote_term: u64, last_index: u64) -> SkipLedger {
+    pub(crate) fn load(record: Option<&[u8]>, vote_term: u64, last_index: u64) -> SkipLedger {
         let stored: Option<StoredSkipLedger> = record.and_then(|bytes| decode(bytes).ok());
         let (term, mark, skipped) = match stored {
             Some(StoredSkipLedger::V1 { term, high_water, skipped }) => (term, high_water, skipped),
@@ -87,7 +87,7 @@ impl SkipLedger {
         self.skipped.insert(index);
     }
 
-    pub(super) fn is_skipped(&self, index: u64) -> bool {
+    pub(crate) fn is_skipped(&self, index: u64) -> bool {
         self.skipped.contains(&index)
     }
 }

@@ -1,14 +1,112 @@
 //! Tests of groups that lost their quorum for good.
 
-use std::time::{Duration, Instant};
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
 
+use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{NodeId, ShardId};
+use tempfile::TempDir;
 
 use super::{
-    machine::{command, value},
+    machine::{command, count, value},
+    start,
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
-use crate::{NodeOpenError, QuorumRecovery};
+use crate::{
+    DataDirImport, ImportPosition, ImportedEntry, LogAnchor, NodeOpenError, QuorumRecovery,
+    ReplicaReport, import_folder,
+};
+
+/// Key of the command that a recovery puts first.
+const FIRST: u64 = 99;
+
+/// Directory of a stopped node, whose replica of [`ONE`] has applied the keys 1 to 3.
+struct Stopped {
+    dir: TempDir,
+    /// The replica as the node left it.
+    end: ReplicaReport,
+}
+
+impl Stopped {
+    async fn new() -> Stopped {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start(dir.path()).await;
+        for key in 1..=3 {
+            node.group(ONE).unwrap().propose(command(key, b"letter")).await.unwrap();
+        }
+        node.shutdown().await;
+        drop(node);
+        Stopped { end: with_recovery(dir.path(), |recovery| report(recovery)), dir }
+    }
+
+    /// Entry that is `offset` entries after the replica's last. Its key is also its age.
+    fn entry(&self, offset: u64, key: u64) -> ImportedEntry {
+        ImportedEntry {
+            index: self.end.last_index + offset,
+            term: self.end.last_term,
+            time_ms: self.end.log_time_ms + key.cast_signed(),
+            command: command(key, b"letter"),
+        }
+    }
+
+    /// Recovers the group with these batches, of which `None` is unreadable. Returns the error, if
+    /// any, and the replica as the next process finds it.
+    fn recover(&self, batches: Vec<Option<Vec<ImportedEntry>>>) -> (Option<String>, ReplicaReport) {
+        let unreadable = || NodeOpenError::Options("unreadable".to_owned());
+        let batches = batches.into_iter().map(|batch| batch.ok_or_else(unreadable));
+        let result = with_recovery(self.dir.path(), |recovery| {
+            recovery.recover_after(ONE, self.end.term, batches, vec![command(FIRST, b"first")])
+        });
+        let replica = with_recovery(self.dir.path(), |recovery| report(recovery));
+        (result.err().map(|error| error.to_string()), replica)
+    }
+
+    /// Gives the log the keys 11 to 13, which are not applied, by a recovery that fails half way.
+    fn add_tail(&self) -> Vec<ImportedEntry> {
+        let tail = vec![self.entry(1, 11), self.entry(2, 12), self.entry(3, 13)];
+        let (error, replica) = self.recover(vec![Some(tail.clone()), None]);
+        assert!(error.unwrap().contains("unreadable"));
+        assert_eq!((replica.last_index, replica.applied), (tail[2].index, self.end.applied));
+        assert_eq!(replica.recovery_count(), 0);
+        tail
+    }
+
+    /// Starts the node, and checks that it has applied exactly these keys, each once.
+    async fn assert_applied(&self, keys: &[u64]) {
+        let node = start(self.dir.path()).await;
+        let group = node.group(ONE).unwrap();
+        group.propose(command(FIRST + 1, b"new")).await.unwrap();
+        let found = (1..=FIRST).filter(|key| value(&*group, *key).is_some());
+        assert_eq!(Vec::from_iter(found), keys);
+        assert_eq!(group.read(|view| count(view).unwrap()).unwrap(), keys.len() as u64 + 1);
+        drop(group);
+        node.shutdown().await;
+    }
+}
+
+fn with_recovery<T>(dir: &Path, work: impl FnOnce(&mut QuorumRecovery) -> T) -> T {
+    let mut recovery = QuorumRecovery::open(dir).unwrap();
+    let result = work(&mut recovery);
+    recovery.close();
+    result
+}
+
+fn report(recovery: &QuorumRecovery) -> ReplicaReport {
+    recovery.replicas().unwrap().into_iter().find(|replica| replica.shard == ONE).unwrap()
+}
+
+/// Checks that the quarantine has one replica of [`ONE`], with tables, and with `command` in its log.
+fn assert_quarantined(dir: &Path, command: &[u8]) {
+    let folder = dir.join("quarantine/group-1-1");
+    let current = fs::read_to_string(folder.join("current")).unwrap();
+    assert!(folder.join(current.trim()).join("CURRENT").exists());
+    let log = fs::read(folder.join("raft-log")).unwrap();
+    assert!(log.windows(command.len()).any(|bytes| bytes == command));
+    assert!(!dir.join("quarantine/group-1-2").exists());
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn group_is_recovered_from_one_replica_of_three() {
@@ -131,7 +229,7 @@ async fn stale_replicas_neither_lead_nor_are_followed() {
 fn empty_directory_is_left_empty() {
     let dir = tempfile::tempdir().unwrap();
     assert!(QuorumRecovery::open(dir.path()).is_err());
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,4 +249,150 @@ async fn raised_term_keeps_every_replica_and_entry() {
     for id in cluster.ids() {
         assert!(!cluster.group(id, ONE).is_stopped());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_takes_the_entries_that_it_lacks_once() {
+    let node = Stopped::new().await;
+    let later = |entry: ImportedEntry| ImportedEntry { term: entry.term + 1, ..entry };
+    let blank = ImportedEntry { command: Default::default(), ..later(node.entry(2, 0)) };
+    // The first batch begins with an applied entry, and the second overlaps it.
+    let batches = vec![
+        Some(vec![node.entry(0, 10), node.entry(1, 11), blank.clone()]),
+        Some(vec![blank, later(node.entry(3, 13))]),
+    ];
+    let (error, recovered) = node.recover(batches.clone());
+    assert_eq!((error, recovered.recovery_count()), (None, 1));
+    assert_eq!(node.recover(batches), (None, recovered));
+    node.assert_applied(&[1, 2, 3, 11, 13, FIRST]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_continues_after_a_failure_half_way() {
+    let node = Stopped::new().await;
+    let tail = node.add_tail();
+    let (error, recovered) = node.recover(vec![Some(tail), Some(vec![node.entry(4, 14)])]);
+    assert_eq!((error, recovered.recovery_count()), (None, 1));
+    node.assert_applied(&[1, 2, 3, 11, 12, 13, 14, FIRST]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn matching_entries_keep_a_longer_tail() {
+    let node = Stopped::new().await;
+    node.add_tail();
+    assert_eq!(node.recover(vec![Some(vec![node.entry(1, 11)])]).0, None);
+    node.assert_applied(&[1, 2, 3, 11, 12, 13, FIRST]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn differing_entries_replace_an_unapplied_tail() {
+    let node = Stopped::new().await;
+    let tail = node.add_tail();
+    // Only its timestamp tells the second entry from the replica's own.
+    let batch = vec![node.entry(1, 11), node.entry(2, 22)];
+    let (error, replica) = node.recover(vec![Some(batch.clone()), None]);
+    assert!(error.is_some());
+    assert_eq!(replica.last_index, tail[2].index, "a shorter log would count as damaged");
+    assert_eq!(node.recover(vec![Some(batch)]).0, None);
+    node.assert_applied(&[1, 2, 3, 11, 22, FIRST]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_that_do_not_continue_the_log_are_refused() {
+    let node = Stopped::new().await;
+    let later = ImportedEntry { term: node.end.last_term + 1, ..node.entry(1, 11) };
+    for batch in [
+        vec![node.entry(2, 12)],
+        vec![node.entry(1, 11), node.entry(3, 13)],
+        vec![later, node.entry(2, 12)],
+    ] {
+        let (error, replica) = node.recover(vec![Some(batch)]);
+        assert!(error.unwrap().contains("does not continue the Raft log"));
+        assert_eq!(replica, node.end);
+    }
+    node.assert_applied(&[1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_is_read_only_after_a_matching_anchor() {
+    let node = Stopped::new().await;
+    let tail = node.add_tail();
+    with_recovery(node.dir.path(), |recovery| {
+        let replicas = recovery.surviving_replicas();
+        let replica = replicas.iter().find(|replica| replica.shard() == ONE).unwrap();
+        let after = |anchor| replica.entries_after(anchor).unwrap();
+        let first = LogAnchor::from(&tail[0]);
+        assert_eq!(after(node.end.applied.into()).unwrap(), tail);
+        assert_eq!(after(first).unwrap(), tail[1..]);
+        assert_eq!(after(LogAnchor { time_ms: None, ..first }).unwrap(), tail[1..]);
+        assert_eq!(after(LogAnchor::from(&tail[2])), Some(Vec::new()));
+        assert_eq!(after(LogAnchor { term: first.term + 1, ..first }), None);
+        assert_eq!(after(LogAnchor::from(&node.entry(1, 21))), None);
+        assert_eq!(after(LogAnchor::from(&node.entry(4, 14))), None);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_replica_is_installed_once() {
+    let node = Stopped::new().await;
+    let tail = node.add_tail();
+    let work = tempfile::tempdir().unwrap();
+    let restored = work.path().join("restored");
+    let import = DataDirImport::open(&import_folder(&restored), &[ONE], "plan").unwrap();
+    let group = import.group(ONE).unwrap();
+    group.finish_records(ImportPosition { index: 2, term: 1, time_ms: 1_000 }).unwrap();
+    let sealed = group.seal(|view, _| {
+        view.put(KeySpace::Body, 7_u64.to_be_bytes().to_vec(), b"restored".to_vec());
+        Ok::<(), KvError>(())
+    });
+    sealed.unwrap();
+    let term = group.term();
+    import.finish(&restored).unwrap();
+
+    // The process dies after the installation, and again after the recovery.
+    for recovers in [false, true, true] {
+        with_recovery(node.dir.path(), |recovery| {
+            recovery.install(ONE, &restored).unwrap();
+            if recovers {
+                recovery.recover_after(ONE, term, [], Vec::new()).unwrap();
+                let replica = report(recovery);
+                assert!(replica.voters.iter().eq([&recovery.node_id()]));
+                assert_eq!(replica.recovery_count(), 2);
+            }
+        });
+    }
+    assert_quarantined(node.dir.path(), &tail[2].command);
+    let started = start(node.dir.path()).await;
+    let group = started.group(ONE).unwrap();
+    group.propose(command(8, b"new")).await.unwrap();
+    let found = (1..=FIRST).filter(|key| value(&*group, *key).is_some());
+    assert_eq!(Vec::from_iter(found), [7, 8]);
+    drop(group);
+    started.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_aside_replica_stays_stopped_and_its_log_is_quarantined() {
+    let mut cluster = Cluster::with_three_replicas(|_| {}).await;
+    let id = cluster.other_than(cluster.leader(ONE).await);
+    cluster.nodes[&id].set_aside(ONE, true).await.unwrap();
+    assert!(cluster.group(id, ONE).is_stopped());
+    cluster.crash(id);
+    cluster.start(id).await;
+    assert!(cluster.group(id, ONE).is_stopped());
+    assert!(!cluster.group(id, ShardId::META).is_stopped());
+
+    cluster.nodes[&id].set_aside(ONE, false).await.unwrap();
+    assert!(cluster.group(id, ONE).is_stopped(), "it runs again from the next start on");
+    cluster.crash(id);
+    cluster.start(id).await;
+    cluster.put(ONE, 1, b"letter").await;
+    cluster.wait_for_value(ONE, 1, b"letter").await;
+
+    cluster.nodes[&id].set_aside(ONE, true).await.unwrap();
+    cluster.nodes[&id].quarantine_replica(ONE).await.unwrap();
+    assert_quarantined(&cluster.path(id), &command(1, b"letter"));
+    // The mark has left with the replica.
+    cluster.nodes[&id].add_replica(ONE, cluster.commit_position(ONE).await).await.unwrap();
+    assert!(cluster.nodes[&id].surviving_replicas().iter().all(|of| !of.is_set_aside()));
 }

@@ -24,7 +24,7 @@ impl ActiveMove<'_> {
     pub(super) fn rollback_cause(&self) -> String {
         format!(
             "shard {} was rolled back during a move, and the copy on shard {} is kept because it \
-             may have mail that the account lacks: see docs/guides/cluster/repair.md",
+             may have mail that the account lacks: see docs/reference/manual-recovery.md",
             self.account_move.from, self.account_move.to
         )
     }

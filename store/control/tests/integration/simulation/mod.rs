@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::print_stdout, reason = "a test says how it went")]
 
+mod agents;
 mod boot;
 mod chance;
 mod copies;
@@ -15,6 +16,7 @@ mod failure;
 mod faults;
 mod front;
 mod gray_faults;
+mod holdings;
 mod host;
 mod invariants;
 mod ledger;
@@ -22,6 +24,7 @@ mod network;
 mod partial_partitions;
 mod planted_bugs;
 mod probe;
+mod recover_command;
 mod run;
 mod tables;
 mod watch;
@@ -36,7 +39,7 @@ use failure::Failure;
 use front::Retry;
 use run::{
     NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_follower_reads,
-    run_gray_failure, run_old_copy, run_slow_disks, run_stalled_successor,
+    run_gray_failure, run_old_copy, run_recovery, run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -100,6 +103,16 @@ fn a_healthy_majority_serves_under_gray_failures() {
 #[test]
 fn reads_through_followers_are_linearizable_while_membership_changes() {
     try_seeds(2, run_follower_reads);
+}
+
+#[test]
+fn recoveries_neither_mix_nor_delete_histories() {
+    try_seeds(run::RECOVERY_KINDS, |seed| {
+        let begun = Instant::now();
+        let outcome = run_recovery(seed)?;
+        println!("seed {seed}: {outcome}, in {:?}", begun.elapsed());
+        Ok(())
+    });
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod growth;
 mod lost_reply;
 mod old_copy;
 mod partial_partition;
+mod recovery;
 mod recreated_replicas;
 mod slow_disks;
 
@@ -49,6 +50,7 @@ pub use growth::{NodeTraffic, measure_traffic};
 pub use lost_reply::run_lost_reply;
 pub use old_copy::run_old_copy;
 pub use partial_partition::{Layout, run_partial_partition};
+pub use recovery::{RECOVERY_KINDS, RecoveryEvidence, Side, run_recovery};
 pub use recreated_replicas::run_recreated_replicas;
 pub use slow_disks::{run_slow_disks, run_stalled_successor};
 

@@ -2,7 +2,8 @@
 
 use mailrook_kv::{KvStore, ReadView, WriteOverlay};
 use mailrook_meta::{
-    CaKeyPair, MetaAnswer, MetaCommand, MetaQuery, PrivateKeyPem, forget_machines,
+    CaKeyPair, MetaAnswer, MetaCommand, MetaQuery, PrivateKeyPem, SETTING_FORMER_REPLICAS,
+    SETTING_SITE_STATE, SITE_STATE_RESTORED, adopt_machines, forget_machines, machine_records,
 };
 use mailrook_types::Domain;
 
@@ -32,6 +33,9 @@ fn a_new_first_node_takes_the_place_of_all_others() {
     };
     group.store.write(batch).unwrap();
 
+    let setting = |name: &str| group.ask(MetaQuery::Setting(name.to_owned()));
+    assert_eq!(setting(SETTING_FORMER_REPLICAS), MetaAnswer::Setting(Some(b"3".to_vec())));
+    assert_eq!(setting(SETTING_SITE_STATE), MetaAnswer::Setting(Some(SITE_STATE_RESTORED.into())));
     assert!(group.nodes().is_empty());
     assert_eq!(group.ask(MetaQuery::ClusterCa), MetaAnswer::ClusterCa(None));
     group.refused(join(7, node(9)));
@@ -45,4 +49,19 @@ fn a_new_first_node_takes_the_place_of_all_others() {
     group.done(place(1, 0, &[9]));
     let domains = MetaQuery::Domains { after: None, limit: 9 };
     assert!(matches!(group.ask(domains), MetaAnswer::Domains(all) if all[0].domain == domain));
+}
+
+#[test]
+fn running_cluster_keeps_its_nodes_in_a_restored_directory() {
+    let (running, restored) = (Group::with_nodes(2), Group::with_nodes(3));
+    let records = machine_records(&running.store.snapshot()).unwrap();
+    let batch = {
+        let base = restored.store.snapshot();
+        let mut view = WriteOverlay::new(&base as &dyn ReadView);
+        forget_machines(&mut view).unwrap();
+        adopt_machines(&mut view, records);
+        view.into_batch()
+    };
+    restored.store.write(batch).unwrap();
+    assert_eq!(restored.nodes(), running.nodes());
 }

@@ -1,0 +1,122 @@
+//! The plan of a recovery, as every survivor stores it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mailrook_recovery_state::AbandonedHistory;
+use mailrook_types::{NodeId, ShardId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Node of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Name of the node.
+    pub name: String,
+    /// Last known address, as `host:port`.
+    pub address: String,
+}
+
+/// Nodes and groups that a recovery concerns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// Random ID.
+    pub id: u64,
+    /// All other members.
+    pub survivors: BTreeSet<NodeId>,
+    /// Members that the operator has declared lost.
+    pub lost: BTreeMap<NodeId, Member>,
+    /// Survivors that run from old copies of their data directories, and are admitted again.
+    pub old_copies: BTreeSet<NodeId>,
+    /// Groups to recover.
+    pub groups: BTreeSet<ShardId>,
+    /// True if a backed-up site takes the place of this new cluster.
+    pub replaces_site: bool,
+}
+
+/// Choices that are made once the groups' replicas have stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decision {
+    /// Source of each group.
+    pub groups: BTreeMap<ShardId, GroupDecision>,
+    /// Highest generation of a data directory that any survivor has seen.
+    pub generation: u64,
+    /// Changes that the backup may have, and that the groups go on without.
+    pub abandoned: Option<AbandonedHistory>,
+}
+
+/// Start of a recovered group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupDecision {
+    /// Node that becomes the group's only voter.
+    pub node: NodeId,
+    /// Origin of its replica.
+    pub source: GroupSource,
+    /// Highest term that any replica has seen.
+    pub term: u64,
+    /// Commands that precede all others.
+    pub first_commands: Vec<Vec<u8>>,
+}
+
+/// Origin of a recovered group's replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GroupSource {
+    /// The node's own replica, with the entries that were sent to it under this ID.
+    Replica(u64),
+    /// The replica that was restored from the backup on that node.
+    Restored,
+}
+
+/// Progress of a plan on one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// The replicas of the plan's groups are stopped.
+    Prepared,
+    /// The plan was given up before its decision. This stage is final.
+    Cancelled,
+    /// The node has the decision, and applies it at its next start.
+    Decided,
+    /// The node's replicas follow the decision.
+    Applied,
+    /// The directory works, and has recorded the recovery.
+    Finished,
+}
+
+/// Latest plan of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanRecord {
+    /// Node that has stored it. A file that another identity has left behind is ignored.
+    pub node: NodeId,
+    /// The plan.
+    pub plan: Plan,
+    /// Its progress.
+    pub stage: Stage,
+    /// Time at which the stage was reached.
+    pub changed: Timestamp,
+    /// Decision, from [`Stage::Decided`] on.
+    pub decision: Option<Decision>,
+    /// Replicas that were running until this plan stopped them.
+    pub set_aside: BTreeSet<ShardId>,
+    /// Nodes that this plan or an earlier one has declared lost.
+    pub lost: BTreeMap<NodeId, Member>,
+    /// First term of each group's latest decided recovery.
+    pub terms: BTreeMap<ShardId, u64>,
+}
+
+mailrook_kv::wire_format!(PlanRecord, "plan of a recovery");
+
+impl PlanRecord {
+    /// Lists the groups that continue on this node.
+    pub(crate) fn own_groups(&self) -> impl Iterator<Item = (&ShardId, &GroupDecision)> {
+        let groups = self.decision.iter().flat_map(|decision| &decision.groups);
+        groups.filter(|(_, group)| group.node == self.node)
+    }
+
+    /// True if the decision changes the node's files.
+    pub(crate) fn changes_store(&self) -> bool {
+        self.own_groups().next().is_some() || self.plan.old_copies.contains(&self.node)
+    }
+
+    /// Moves on to a stage.
+    pub(crate) fn at(self, stage: Stage) -> PlanRecord {
+        PlanRecord { stage, changed: Timestamp::now(), ..self }
+    }
+}
