@@ -73,12 +73,16 @@ pub struct ForwardedLogin {
 }
 
 /// Looks up a login name. Except for SMTP submission, waits while the account's cutover is in
-/// progress.
+/// progress. Fails temporarily while the site waits to be recovered.
 pub(crate) async fn settled_target(
     directory: &dyn AccountDirectory,
     name: &str,
     scope: CredentialScope,
 ) -> Result<LoginTarget, LoginFailure> {
+    let deferral = Box::pin(mailrook_recovery_state::site_deferral(directory)).await;
+    if let Some(reason) = deferral.map_err(|error| log_unavailable(&error))? {
+        return Err(log_unavailable(&reason));
+    }
     let deadline = Instant::now() + SWITCH_WAIT_MAX;
     loop {
         let target = directory.login_target(name).await;
@@ -237,5 +241,23 @@ async fn confirm_without_account(
     match registration.count_for_user(AccountId(id | (1 << 63))) {
         true => Ok(()),
         false => Err(LoginFailure::TooManySessions),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_recovery_state::{RepositoryCheck, SiteState};
+    use mailrook_store_memory::MemoryCluster;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn login_fails_temporarily_while_the_site_awaits_recovery() {
+        let store = MemoryCluster::new();
+        let look_up = || settled_target(&store, "ann@a.test", CredentialScope::Imap);
+        assert!(matches!(look_up().await, Ok(LoginTarget::Unknown)));
+        let check = Some(("/backup".to_owned(), RepositoryCheck::AwaitsRecovery));
+        SiteState::update(&store, |state| state.check.clone_from(&check)).await.unwrap();
+        assert!(matches!(look_up().await, Err(LoginFailure::Unavailable)));
     }
 }

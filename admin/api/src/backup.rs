@@ -113,6 +113,7 @@ pub struct BackupPruned {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupStatus {
+    /// Repository of this site: `backup.to`, or a path below it if that holds earlier sites.
     pub to: String,
     /// Node that coordinates the backups.
     #[serde(default)]
@@ -146,6 +147,15 @@ pub struct BackupStatus {
     /// True if backups have stopped because the server's data was rolled back or cloned.
     #[serde(default)]
     pub diverged: bool,
+    /// True if another copy of this server uses the repository. Queued mail is not sent.
+    #[serde(default)]
+    pub cloned: bool,
+    /// True if this new cluster has found an earlier site in `to`, and defers all mail and logins.
+    #[serde(default)]
+    pub awaits_recovery: bool,
+    /// True if `to` holds another site, but this cluster was already in use. It is not backed up.
+    #[serde(default)]
+    pub occupied: bool,
     /// Times at which a restore finds the mail that rollbacks have lost (RFC 3339), oldest first.
     #[serde(default)]
     pub abandoned: Vec<String>,

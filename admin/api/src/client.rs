@@ -177,8 +177,17 @@ impl AdminClient {
     /// Sends an encoded import or export request, and returns the encoded response. The encoding is
     /// private to `mailrook-migrate-mailbox`.
     pub async fn mail(&self, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
-        let http =
-            Request::post("/v1/mail").header(header::CONTENT_TYPE, "application/octet-stream");
+        self.post_octets("/v1/mail", request).await
+    }
+
+    /// Sends an encoded recovery request, and returns the encoded reply. The encoding is private to
+    /// `mailrook-recovery`.
+    pub async fn recover(&self, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
+        self.post_octets("/v1/recover", request).await
+    }
+
+    async fn post_octets(&self, path: &str, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
+        let http = Request::post(path).header(header::CONTENT_TYPE, "application/octet-stream");
         let sent = self.send_http(http, request, RESTORE_BYTES_MAX);
         match timeout(RESTORE_DEADLINE, sent).await {
             Ok(result) => result,

@@ -103,6 +103,9 @@ pub struct LocalReplicaStatus {
 pub struct ClusterStatus {
     /// Target number of replicas per shard.
     pub copies: u8,
+    /// Number of replicas per shard before a recovery, until all shards have it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_copies: Option<u8>,
     /// Time after which the replicas of an unreachable node are rebuilt on other nodes.
     pub heal_after_ms: u64,
     /// Current feature level.
@@ -139,6 +142,14 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// True if each group has at least `count` replicas on reachable nodes.
+    pub fn has_replicas(&self, count: u8) -> bool {
+        let is_up = |name: &&String| self.nodes.iter().any(|of| of.name == **name && of.reachable);
+        self.groups.iter().all(|group| {
+            group.voters.iter().chain(&group.learners).filter(is_up).count() >= usize::from(count)
+        })
+    }
+
     /// Sorted names of the zones that have an active node eligible to be a leader.
     pub fn zones_for_leaders(&self) -> Vec<&str> {
         let nodes = self.nodes.iter();

@@ -1642,6 +1642,18 @@ operations! {
             deadline: None;
         }
 
+        /// Makes a new or cloned cluster a site of its own: it stops deferring mail, resumes its
+        /// queue, and backs up beside the other sites in `backup.to`.
+        BackupStartAfresh => {
+            operation: write "backup-start-afresh" in Backups;
+            call: backup_start_afresh -> Option<String>;
+            reply: StartedAfresh { repository, .. } => repository;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: None;
+        }
+
         /// Performs one step of restoring an account's mail from a backup.
         Restore { user: Address, step: RestoreStep } => {
             operation: write "restore" in Backups;
@@ -2174,6 +2186,8 @@ pub enum AdminReply {
     BackupRun { backup_run: BackupRun },
     /// Result of pruning old snapshots, or of a dry run.
     BackupPruned { backup_pruned: BackupPruned },
+    /// Whether the site has started afresh, and if so its new repository.
+    StartedAfresh { started_afresh: bool, repository: Option<String> },
     /// Result of a step of a restore.
     Restored { restored: RestoreReply },
     /// Status of the server.

@@ -132,9 +132,9 @@ pub use queue::{
 };
 pub use remote::{AdminUrl, RemoteServer};
 pub use restore::{
-    PolicyState, RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredAccount,
-    RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSetting,
-    RestoredSubject, RestoredUidl, StoredMessageInfo, restore_origin,
+    PolicyState, RESTORE_BYTES_MAX, RESTORE_WRITE_WINDOW, RestoreBatch, RestoreReply, RestoreStep,
+    RestoredAccount, RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor,
+    RestoredSetting, RestoredSubject, RestoredUidl, StoredMessageInfo, restore_origin,
 };
 pub use role::{InvalidRoleGrant, Role, RoleGrant};
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};

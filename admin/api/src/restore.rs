@@ -1,6 +1,8 @@
 //! Restoring an account's mail from a backup. The client reads the backup with its secret key and
 //! sends the server the messages that the account is missing.
 
+use std::time::Duration;
+
 use mailrook_types::{AccountId, Address, Domain, Timestamp, Uid};
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +16,10 @@ pub fn restore_origin(id: AccountId, created: Timestamp) -> String {
 
 /// Maximum size of a batch, and thus of a message: the store's limit plus 1 MiB for metadata.
 pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);
+
+/// Time after a renewal of the restore lease in which a write may begin: longer than a failover. The
+/// rest of the lease lets that write end.
+pub const RESTORE_WRITE_WINDOW: Duration = Duration::from_secs(20);
 
 /// Step of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +47,8 @@ pub enum RestoreStep {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         second_factor: Option<RestoredSecondFactor>,
     },
+    /// Defers the mail for an address until the staging account `user` is renamed or removed.
+    Defer { address: Address },
     /// Creates the mailbox if it is missing, and restores its old UIDVALIDITY and UIDs if it has
     /// never held a message.
     Begin {
@@ -137,13 +145,35 @@ pub enum RestoreStep {
         /// True to add the cards that are missing. An existing card is never replaced.
         add: bool,
     },
+    /// Takes or renews the lease that lets one restore at a time add mail. The request's `user`
+    /// need not exist, as in the following steps.
+    Lease {
+        /// Unique name of the caller, of up to 64 bytes.
+        holder: String,
+        /// True to release the lease instead.
+        #[serde(default)]
+        release: bool,
+    },
+    /// Lists the histories that the cluster has abandoned, and not yet merged.
+    Histories {},
+    /// Forgets an abandoned history.
+    ForgetHistory {
+        /// End of the history, in milliseconds since 1970; omit to forget all.
+        #[serde(default)]
+        end_ms: Option<i64>,
+    },
+    /// Reads a page of the accounts, without their password hashes, or of the grants.
+    Access {
+        /// Query in the store's format, in Base64.
+        query: String,
+    },
 }
 
 impl RestoreStep {
     /// Maximum number of digests in [`RestoreStep::FindDamaged`]. Reading them takes up to 8 MiB.
     pub const DIGESTS_MAX: usize = 16;
 
-    /// True if the step may change something.
+    /// True if the step may change something other than the lease.
     pub(crate) fn is_change(&self) -> bool {
         !matches!(
             self,
@@ -151,6 +181,9 @@ impl RestoreStep {
                 | RestoreStep::FindDamaged { .. }
                 | RestoreStep::FindRestored { .. }
                 | RestoreStep::Recipients { .. }
+                | RestoreStep::Lease { .. }
+                | RestoreStep::Histories {}
+                | RestoreStep::Access { .. }
                 | RestoreStep::Unfinished { set: None, .. }
                 | RestoreStep::Policy { add: false, .. }
                 | RestoreStep::Cards { add: false, .. }
@@ -303,6 +336,17 @@ pub enum RestoreReply {
     /// Counts of backed-up contact cards: those that were missing from the account, those whose
     /// content differs, and missing ones for which the account had no space.
     Cards { missing: u64, changed: u64, without_space: u64 },
+    /// Name of the restore that holds the lease; `None` if it is free.
+    Lease { holder: Option<String> },
+    /// Abandoned histories.
+    Histories {
+        /// The list, as JSON text in the store's format.
+        histories: String,
+        /// True while the cluster may still assign UIDs that one of them has used.
+        awaits_skip: bool,
+    },
+    /// Answer to a query in the store's format, in Base64.
+    Access { answer: String },
 }
 
 /// Identity of a stored message, used to detect duplicates.
@@ -328,6 +372,9 @@ pub struct RestoreBatch {
     /// True to add no message, and only repair damaged copies of the bodies.
     #[serde(default)]
     pub repair: bool,
+    /// True if one message for the queue follows instead. It is put on hold, and queued only once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub queue: bool,
 }
 
 impl RestoreBatch {

@@ -57,6 +57,12 @@ calls! {
         AdminReply::Restored { restored: RestoreReply::Policy(state) } => state,
     }
 
+    /// Defers the mail for `address` while the staging account `user` exists.
+    pub fn defer(user: Address, address: Address) -> () {
+        AdminRequest::Restore { user, step: RestoreStep::Defer { address } };
+        AdminReply::Restored { restored: RestoreReply::Done } => (),
+    }
+
     /// Returns true if an object is marked as unfinished, after applying `set`.
     pub fn unfinished(user: Address, object: String, set: Option<bool>) -> bool {
         AdminRequest::Restore { user, step: RestoreStep::Unfinished { object, set } };
@@ -106,5 +112,24 @@ calls! {
         AdminRequest::Restore { user, step: RestoreStep::Cards { cards, add } };
         AdminReply::Restored { restored: RestoreReply::Cards { missing, changed, without_space } } =>
             (missing, changed, without_space),
+    }
+
+    /// Takes, renews or releases the lease of restores. Returns its holder afterwards.
+    pub fn lease(user: Address, holder: String, release: bool) -> Option<String> {
+        AdminRequest::Restore { user, step: RestoreStep::Lease { holder, release } };
+        AdminReply::Restored { restored: RestoreReply::Lease { holder } } => holder,
+    }
+
+    /// Returns the abandoned histories, and true while their UIDs are not yet skipped.
+    pub fn histories(user: Address) -> (String, bool) {
+        AdminRequest::Restore { user, step: RestoreStep::Histories {} };
+        AdminReply::Restored { restored: RestoreReply::Histories { histories, awaits_skip } } =>
+            (histories, awaits_skip),
+    }
+
+    /// Reads a page of the accounts or grants.
+    pub fn access(user: Address, query: String) -> String {
+        AdminRequest::Restore { user, step: RestoreStep::Access { query } };
+        AdminReply::Restored { restored: RestoreReply::Access { answer } } => answer,
     }
 }

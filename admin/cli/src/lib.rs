@@ -19,7 +19,7 @@ mod bayes;
 mod catch_up;
 mod certificate;
 mod cluster;
-mod confirm;
+pub mod confirm;
 mod delegation;
 mod delimiter;
 mod dependents;

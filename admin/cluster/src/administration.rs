@@ -175,6 +175,7 @@ impl ClusterAdministration {
         let faults = fetch_faults(&view, &self.network, own).await;
         let mut status = status(&view, trust.as_ref(), &papers, preference, faults);
         status.auto_rebalance = auto_rebalance;
+        status.former_copies = mailrook_recovery_state::former_replicas(&*self.settings).await?;
         let outdated = self.neighbours.outdated();
         for node in &mut status.nodes {
             node.reached_by = self.reached_by(NodeId(node.id));

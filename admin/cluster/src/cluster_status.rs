@@ -64,6 +64,7 @@ pub fn status(
     missing.extend(unrestored_groups(view));
     let missing_space = missing_disk_space(&plans);
     ClusterStatus {
+        former_copies: None,
         copies: view.settings.copies,
         heal_after_ms: view.settings.heal_after_ms,
         feature_level: view.settings.feature_level,

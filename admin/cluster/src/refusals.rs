@@ -56,7 +56,7 @@ pub fn check_replaceable(
     if !lost.is_empty() {
         let text = format!(
             "without {name} there is no quorum for {}: bring another node with their replicas \
-             back online first, or see `mailrook cluster recover --help`",
+             back online first, or see `mailrook recover --help`",
             mailrook_admin_api::list_shards(&lost)
         );
         return Err(AdminError::Refused(text));
@@ -174,6 +174,6 @@ mod tests {
     #[test]
     fn force_does_not_give_up_a_quorum() {
         let text = refusal(&cluster(&[1, 3]), None, true).unwrap();
-        assert!(text.contains("cluster recover"), "{text}");
+        assert!(text.contains("mailrook recover"), "{text}");
     }
 }

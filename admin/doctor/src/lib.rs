@@ -31,6 +31,7 @@ mod outbound;
 mod ports;
 mod published_records;
 mod queue;
+mod recovery;
 mod relay;
 mod reports;
 mod rolling_update;
@@ -64,6 +65,7 @@ pub use node::{
 };
 pub use old_copies::old_copy_advice;
 pub use published_records::check_records;
+pub use recovery::report_abandoned_history;
 pub use rolling_update::{check_safe_to_stop, check_synced};
 pub use route_sources::missing_source_addresses;
 pub use site::SiteFacts;

@@ -9,7 +9,9 @@ use mailrook_admin_api::{
 };
 use mailrook_types::{ShardId, feature::PREVIOUS_RELEASE};
 
-use super::{certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue};
+use super::{
+    certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue, recovery,
+};
 
 /// Warn when free space falls below 1.5 times the disk reserve, which leaves time to act.
 const ROOM: (u64, u64) = (3, 2);
@@ -132,15 +134,30 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         let fix = "Stop them, install the release that this node runs, and start them again.";
         notes.add(Severity::Broken, found, fix);
     }
+    let is_down = |node: &PeerNodeStatus| node.link != "up" && !node.outdated;
+    let down = view.nodes.iter().filter(|node| is_down(node));
+    let last_resort = match Vec::from_iter(down.map(|node| node.name.as_str())).as_slice() {
+        [] => "If this lasts, run `mailrook recover --key backup.key`".to_owned(),
+        [name] => format!(
+            "If {name} is lost for good, switch it off and run `mailrook recover --lost {name} \
+             --key backup.key`"
+        ),
+        names => format!(
+            "If {} are lost for good, switch them off and run `mailrook recover --lost {} --key \
+             backup.key`",
+            names.join(" and "),
+            names.join(",")
+        ),
+    };
     notes.add(
         Severity::Broken,
         format!("This node has no quorum: {}.", view.error),
-        "Make sure that a majority of the nodes are running and can reach each other. If they are, \
-         the quorum may be too slow to respond: repair any node that is degraded or has stalled. \
-         For a permanent loss of quorum, follow \
-         docs/guides/cluster/repair.md.",
+        format!(
+            "Make sure that a majority of the nodes are running and can reach each other. If they \
+             are, the quorum may be too slow to respond: repair any node that is degraded or has \
+             stalled. {last_resort}: see docs/guides/operations/emergency.md."
+        ),
     );
-    let is_down = |node: &PeerNodeStatus| node.link != "up" && !node.outdated;
     let lacks_credentials = |node: &PeerNodeStatus| node.fault() == Some(LinkFault::UnknownCa);
     let is_absent = |node: &PeerNodeStatus| is_down(node) && !lacks_credentials(node);
     if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
@@ -157,7 +174,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
                 ),
                 "Check with `mailrook status` on that node, and mount its disk if that is missing. \
                  Empty nodes cannot rejoin without a quorum: if most nodes have lost their data, \
-                 use `mailrook cluster recover` as in docs/guides/cluster/repair.md.",
+                 switch them off and run `mailrook recover` as above.",
             );
             continue;
         }
@@ -250,25 +267,10 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
     );
 }
 
-fn judge_rollbacks(notes: &mut FindingsBuilder, backup: &BackupStatus) {
-    if backup.abandoned.is_empty() {
+fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
+    if recovery::judge_site(notes, backup) {
         return;
     }
-    let restore =
-        |time: &String| format!("`mailrook restore domain DOMAIN --key backup.key --at {time}`");
-    notes.add(
-        Severity::Warning,
-        "The server's data was rolled back. Mail that it lost is still in the backup.",
-        format!(
-            "For each domain, run {}. Then run `mailrook backup dismiss-rollback`. For queued mail \
-             and revoked access, see docs/guides/operations/vm-snapshots.md.",
-            Vec::from_iter(backup.abandoned.iter().map(restore)).join(" and ")
-        ),
-    );
-}
-
-fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
-    judge_rollbacks(notes, backup);
     let because = match backup.troubles.first() {
         Some(trouble) => format!(": {trouble}"),
         None => String::new(),
@@ -277,9 +279,8 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
         notes.add(
             Severity::Warning,
             format!("New mail is not backed up{because}."),
-            "If this lasts, set backup.to to a new directory or prefix on every node, and run \
-             `mailrook reload`. Keep the old repository: `mailrook restore domain --from` gets the \
-             delivered mail from it.",
+            "After a rollback, run `mailrook recover --key backup.key`. If backups do not resume, \
+             set backup.to to a new directory or prefix, and keep the old repository.",
         );
         return;
     }
@@ -374,13 +375,14 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         }
     }
     judge_missing_replicas(notes, cluster);
+    recovery::judge_replica_count(notes, cluster);
     let leaderless = cluster.groups.iter().filter(|group| group.leader.is_none());
     let leaderless: Vec<ShardId> = leaderless.map(|group| ShardId(group.shard)).collect();
     if !leaderless.is_empty() {
         notes.add(
             Severity::Broken,
             format!("There is no leader for {}.", list_shards(&leaderless)),
-            "An election takes seconds. If this persists, fix the nodes, links and replicas that the other problems name, or see docs/guides/cluster/repair.md.",
+            "An election takes seconds. If this persists, fix the nodes, links and replicas that the other problems name, or see docs/guides/operations/emergency.md.",
         );
     }
     loss_forecast::judge(notes, cluster);
@@ -540,6 +542,7 @@ mod tests {
         let found = judge(&status);
         let named = |name: &str| found.iter().any(|finding| finding.found.contains(name));
         assert!(named("The node n2") && named("The node n3") && !named("n1"), "{found:?}");
+        assert!(format!("{found:?}").contains("`mailrook recover --lost n2,n3 --key backup.key`"));
         let names_seeds =
             |status: &ServerStatus| format!("{:?}", problems(status)).contains("`seeds`");
         assert!(!names_seeds(&status), "n1 tells where the others are");
@@ -595,14 +598,14 @@ mod tests {
     fn survivor_among_empty_nodes_is_advised_to_recover() {
         let found = problems_with_link("invalid peer certificate: UnknownIssuer");
         let text = format!("{found:?}");
-        assert!(text.contains("may be empty") && text.contains("cluster recover"));
+        assert!(text.contains("may be empty") && text.contains("recover --lost n2 --key"));
         assert!(!text.contains("`seeds`") && !text.contains("check the network"));
     }
 
     #[test]
     fn node_without_quorum_points_to_the_recovery_procedure() {
         let text = format!("{:?}", problems_with_link("connection refused"));
-        assert!(text.contains("cluster/repair.md"), "{text}");
+        assert!(text.contains("operations/emergency.md"), "{text}");
     }
 
     #[test]

@@ -21,13 +21,12 @@ pub(super) fn judge(notes: &mut FindingsBuilder, scrub: &ScrubStatus) {
             true => {
                 "Damage to moved or deleted mail needs no restore: the warning ends when that data \
                  is purged. If the cause names a table (.sst) or commands fail, and no replica is \
-                 intact, restore a backup: see docs/guides/cluster/repair.md. Check the disk \
+                 intact, run `mailrook recover --key backup.key`. Check the disk \
                  (dmesg, smartctl)."
             }
             false => {
-                "Start any node that is down. If the messages stay listed, restore their accounts \
-                 from a backup, or delete the messages: see docs/guides/cluster/repair.md. Check \
-                 the disk (dmesg, smartctl)."
+                "Start any node that is down. If the messages stay listed, run `mailrook recover \
+                 --key backup.key`, or delete them. Check the disk (dmesg, smartctl)."
             }
         };
         notes.add(Severity::Warning, describe(damage), advice);
@@ -94,7 +93,7 @@ mod tests {
         let mut status = status();
         status.scrub = serde_json::from_value(json!({"damage": [damage]})).unwrap();
         let all = format!("{:?}", problems(&status));
-        assert!(all.contains("restore a backup"), "{all}");
+        assert!(all.contains("recover --key"), "{all}");
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub fn repair_problem(name: &str, repair: &ReplicaRepair) -> Finding {
         RepairStage::NoSpace => "Free up enough disk space for a second copy of the replica.",
         RepairStage::NoSource => {
             "If the shard has other replicas, start their nodes, and upgrade any that run an older \
-             version. If no replica is intact, restore a backup: see docs/guides/cluster/repair.md."
+             version. If no replica is intact, run `mailrook recover --key backup.key`."
         }
     };
     let finding = Finding::new(Severity::Warning, "node", &name, found);

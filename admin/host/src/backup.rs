@@ -20,6 +20,9 @@ pub trait BackupHost: Send + Sync + 'static {
         destination: Option<BackupDestination>,
         is_dry: bool,
     ) -> BoxFuture<'_, Result<BackupPruned, AdminError>>;
+    /// Moves a new or cloned site to a repository of its own, and returns that; `None` if no other
+    /// site was in the way.
+    fn start_afresh(&self) -> BoxFuture<'_, Result<Option<String>, AdminError>>;
     /// Returns the state of a backup job.
     fn run(&self, id: String) -> BoxFuture<'_, Result<BackupRun, AdminError>>;
 }

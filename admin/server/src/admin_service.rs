@@ -4,6 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use mailrook_admin_api::{
     AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus, SettingsRequest,
 };
@@ -25,6 +26,8 @@ pub trait StartupHost: Send + Sync + 'static {
     fn health(&self) -> ServerHealth;
     /// Requests a shutdown.
     fn stop(&self);
+    /// Answers an encoded request of `mailrook recover`, also once the store is open.
+    fn recover<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Vec<u8>>;
 }
 
 /// Handles admin requests from the moment the process starts.
@@ -107,6 +110,11 @@ impl AdminEntryPoint {
             Some(admin) => Ok(request.serve(admin.stores(), &self.imports).await),
             None => Err(self.not_ready()),
         }
+    }
+
+    /// Handles a request of `mailrook recover` that came over the Unix socket.
+    pub(super) async fn recover(&self, request: &[u8]) -> Vec<u8> {
+        self.starting.recover(request).await
     }
 
     /// Handles a request about the site settings that came over the Unix socket.

@@ -17,6 +17,11 @@ impl RequestHandler {
                 let backup_pruned = backups.prune(destination, dry_run).await?;
                 return Ok(AdminReply::BackupPruned { backup_pruned });
             }
+            AdminRequest::BackupStartAfresh => {
+                let repository = backups.start_afresh().await?;
+                let started_afresh = repository.is_some();
+                return Ok(AdminReply::StartedAfresh { started_afresh, repository });
+            }
             other => return Err(no_handler(&other)),
         };
         Ok(AdminReply::BackupRun { backup_run })

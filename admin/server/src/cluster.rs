@@ -6,6 +6,7 @@ use mailrook_admin_api::{
     AUTO_REBALANCE_BYTES_PER_SECOND, AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus,
     LocalClusterView, MissingReplicas, VerificationVerdict, list_shards,
 };
+use mailrook_recovery_state::{forget_replicas, former_replicas};
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     DirectoryCalls,
@@ -25,6 +26,9 @@ use super::{
 
 /// Maximum number of nodes searched when resolving a name.
 const NODES_MAX: u32 = 1000;
+
+/// Pause after the disks were too small for the former replicas. That check reads every account.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(60);
 
 /// Delay before the feature level rises. It is no configuration key, because the previous version
 /// would reject that key after a downgrade.
@@ -145,6 +149,9 @@ impl RequestHandler {
                     shards.map(|to| MetaCommand::AddShards { to }),
                     preferred_zone.transpose()?,
                 ];
+                if copies.is_some() {
+                    forget_replicas(&*self.directory).await?;
+                }
                 let rebalancing = rate.map(auto_rebalance_commands).unwrap_or_default();
                 for command in commands.into_iter().flatten().chain(rebalancing) {
                     self.change(command).await?;
@@ -163,6 +170,41 @@ impl RequestHandler {
             }
             other => Err(no_handler(&other)),
         }
+    }
+
+    /// Returns to the replication factor from before a recovery once the nodes have room, and
+    /// forgets that factor once it is reached.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn restore_replica_count(&self) -> Result<(), AdminError> {
+        let directory = &*self.directory;
+        let (Some(cluster), Some(count)) = (self.host.cluster(), former_replicas(directory).await?)
+        else {
+            return Ok(());
+        };
+        let now = cluster.status().await.map_err(unreached)?;
+        if now.has_replicas(count) && now.healing.is_empty() {
+            return Ok(forget_replicas(directory).await?);
+        }
+        // Factors are odd: an even count means that the cluster had too few nodes.
+        let copies = count | 1;
+        let asked = ClusterSettingsChange {
+            copies: Some(copies),
+            heal_after_ms: None,
+            shards: None,
+            force: false,
+        };
+        if now.copies >= copies || asked.check(&now).is_err() {
+            return Ok(());
+        }
+        if self.check_first_replication(&asked, &now).await.is_err() {
+            tokio::time::sleep(NO_ROOM_PAUSE).await;
+        } else if former_replicas(directory).await?.is_some() {
+            self.change(MetaCommand::SetCopies(copies)).await?;
+            tracing::info!(replicas = copies, "returned to the former replication factor");
+        }
+        Ok(())
     }
 
     /// Checks disk space before unreplicated shards are copied.
@@ -421,6 +463,7 @@ mod tests {
             bytes: None,
         };
         ClusterStatus {
+            former_copies: None,
             copies: 3,
             heal_after_ms: 600_000,
             feature_level: 1,

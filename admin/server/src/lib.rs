@@ -59,6 +59,7 @@ mod request_handler;
 mod restore;
 mod restore_contacts;
 mod restore_marks;
+mod restore_merge;
 mod restore_policy;
 mod restore_references;
 mod rule;

@@ -12,6 +12,7 @@ use mailrook_admin_api::{
 };
 use mailrook_call_context::with_busy_wait_limit;
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
+use mailrook_recovery_state::AbandonedHistory;
 use mailrook_sharing::MailboxRecreation;
 use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
@@ -31,7 +32,10 @@ use mailrook_types::{
 };
 use tokio::task::{JoinError, spawn_blocking};
 
-use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler, meta_scope};
+use super::{
+    folder_restore::update_lease,
+    request_handler::{AdminError, AdminResult, PAGE, RequestHandler, meta_scope},
+};
 
 /// Maximum message bytes per store command, unless a single message is larger. Up to 384 KiB fit in
 /// one Raft log entry. More would be uploaded first, which hashes and stores every body twice.
@@ -70,6 +74,21 @@ fn mailbox_name(text: &str) -> Result<MailboxName, AdminError> {
 
 impl RequestHandler {
     pub(super) async fn take_restore_step(&self, user: &Address, step: RestoreStep) -> AdminResult {
+        if let RestoreStep::Lease { holder, release } = step {
+            let holder = update_lease(&self.tables, holder, release).await?;
+            return restored(RestoreReply::Lease { holder });
+        }
+        if let RestoreStep::Histories {} = step {
+            return restored(self.abandoned_histories().await?);
+        }
+        if let RestoreStep::ForgetHistory { end_ms } = step {
+            AbandonedHistory::forget(&*self.directory, end_ms).await?;
+            return restored(RestoreReply::Done);
+        }
+        if let RestoreStep::Access { query } = step {
+            let answer = STANDARD.encode(self.read_access(&decode_base64(&query)?).await?);
+            return restored(RestoreReply::Access { answer });
+        }
         if let RestoreStep::Account {
             enabled,
             quota_bytes,
@@ -124,6 +143,12 @@ impl RequestHandler {
                     value: Some(account.id.to_string().into_bytes()),
                 })
                 .await?;
+                restored(RestoreReply::Done)
+            }
+            RestoreStep::Defer { address } => {
+                let directory = &*self.directory;
+                mailrook_recovery_state::defer_while_staged(directory, &address, &account.address)
+                    .await?;
                 restored(RestoreReply::Done)
             }
             RestoreStep::Script { name, script } => {
@@ -201,6 +226,10 @@ impl RequestHandler {
                 restored(RestoreReply::Done)
             }
             other @ (RestoreStep::Account { .. }
+            | RestoreStep::Lease { .. }
+            | RestoreStep::Histories {}
+            | RestoreStep::ForgetHistory { .. }
+            | RestoreStep::Access { .. }
             | RestoreStep::Unfinished { .. }
             | RestoreStep::Setting { .. }
             | RestoreStep::Recipients { .. }
@@ -473,6 +502,9 @@ impl RequestHandler {
 
     /// Adds messages to a mailbox. `octets` is an encoded [`AppendBatch`].
     pub(super) async fn restore_messages(&self, batch: RestoreBatch, octets: Bytes) -> AdminResult {
+        if batch.queue {
+            return restored(RestoreReply::Policy(Box::pin(self.restore_queued(octets)).await?));
+        }
         let account = self.known_account(&batch.user).await?;
         let mailbox = match batch.repair {
             true => MailboxRef::REPAIR_ONLY,

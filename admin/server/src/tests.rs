@@ -96,6 +96,10 @@ fn health(not_ready_because: Vec<String>) -> ServerHealth {
 }
 
 impl StartupHost for StillHost {
+    fn recover<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(std::future::ready(request.to_vec()))
+    }
+
     fn status(&self) -> ServerStatus {
         status(vec!["it waits".to_owned()])
     }

@@ -57,7 +57,19 @@ impl BackupCatalog {
 
     /// Lets the histories that rollbacks have abandoned expire like any backup. Returns their number.
     pub fn dismiss_rollbacks(&self) -> Result<usize, BackupError> {
-        self.repository.release_abandoned()
+        let ends = self.abandoned_ends()?;
+        ends.iter().try_for_each(|end_ms| self.release_abandoned(*end_ms))?;
+        Ok(ends.len())
+    }
+
+    /// Ends of the abandoned histories that are kept from pruning, in Unix milliseconds.
+    pub fn abandoned_ends(&self) -> Result<Vec<i64>, BackupError> {
+        self.repository.abandoned_ends()
+    }
+
+    /// Lets one abandoned history expire like any backup.
+    pub fn release_abandoned(&self, end_ms: i64) -> Result<(), BackupError> {
+        self.repository.release_abandoned(end_ms)
     }
 
     /// Describes the problem if a snapshot omits data that the servers could not read.

@@ -85,13 +85,9 @@ impl Repository {
         Ok(ends.collect())
     }
 
-    /// Ends all holds on abandoned histories, and returns their number.
-    pub(crate) fn release_abandoned(&self) -> Result<usize, BackupError> {
-        let ends = self.abandoned_ends()?;
-        for end_ms in &ends {
-            self.storage.remove(&abandoned_file(*end_ms))?;
-        }
-        Ok(ends.len())
+    /// Ends the hold on an abandoned history, if there is one.
+    pub(crate) fn release_abandoned(&self, end_ms: i64) -> Result<(), BackupError> {
+        self.storage.remove(&abandoned_file(end_ms))
     }
 
     /// Fails with [`BackupError::Diverged`] if the repository has the mark.
@@ -215,6 +211,11 @@ impl BackupWriter {
         let storage = &self.shared.repository.storage;
         storage.write(&format!("removed/{ROLLBACK_PREFIX}{end_ms}"), Bytes::new())?;
         storage.write(&abandoned_file(end_ms), Bytes::new())
+    }
+
+    /// Lets an abandoned history expire like any backup.
+    pub fn release_abandoned(&self, end_ms: i64) -> Result<(), BackupError> {
+        self.shared.repository.release_abandoned(end_ms)
     }
 
     /// Ends of the abandoned histories that are held, oldest first, in Unix milliseconds.

@@ -52,6 +52,7 @@ mod scratch;
 mod secrets;
 mod sequence;
 mod signed;
+mod sites;
 mod snapshot;
 mod sorted_file;
 mod storage;
@@ -79,6 +80,7 @@ pub use recovery_points::{NearestRecoveryPoints, exact_time};
 pub use retention::Retention;
 pub use secrets::RepositorySecrets;
 pub use signed::RepositoryId;
+pub use sites::{NextSite, Site, find_site, sites, take_site};
 pub use snapshot::{
     GroupManifest, GroupPosition, GroupSummary, SnapshotFacts, SnapshotId, SnapshotSummary,
 };

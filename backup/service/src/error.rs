@@ -89,8 +89,7 @@ pub enum TaskError {
     /// The repository at this location belongs to another copy of the cluster.
     #[error(
         "another copy of this server was found writing to {0}, so this one no longer does: stop the \
-         copy that you do not need, and if you keep this one, set its backup.to to a new directory \
-         or prefix"
+         copy that you do not need, and if you keep this one, run `mailrook recover --start-afresh`"
     )]
     Cloned(String),
     /// The cluster was rolled back, and has not started its new timeline, for this reason.

@@ -26,6 +26,7 @@ mod records;
 mod replicas;
 mod repository_tasks;
 mod retention_marks;
+mod rollback_fork;
 mod rollback_guard;
 mod rollback_record;
 mod rollback_recovery;
@@ -37,5 +38,6 @@ mod worker;
 
 pub use error::SettingsError;
 pub use job::{configured_access, target};
+pub use records::backed_up_cluster;
 pub use replicas::Replicas;
 pub use service::{BackupService, cache_dir};

@@ -71,8 +71,8 @@ impl Omissions {
             names.push("and more (`mailrook backup verify --key FILE` lists them)".to_owned());
         }
         Some(format!(
-            "it omits damaged mail that no replica could supply: {}. Restore or delete that mail \
-             (docs/guides/cluster/repair.md), and back up again",
+            "it omits damaged mail that no replica could supply: {}. Run `mailrook recover --key \
+             backup.key` or delete that mail, and back up again",
             names.join(", ")
         ))
     }

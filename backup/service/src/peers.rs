@@ -63,6 +63,9 @@ pub enum BackupRequest {
         #[serde(default)]
         init: bool,
     },
+    /// Moves a new or cloned site to a repository of its own.
+    #[serde(rename = "backup-start-afresh")]
+    StartAfresh,
     /// Returns the state of a snapshot run that the node started.
     #[serde(rename = "backup-run")]
     Run { id: String },
@@ -87,6 +90,8 @@ pub enum BackupResponse {
     /// State of a snapshot run; `None` if the node does not know the run.
     Run(Option<Box<BackupRun>>),
     Status(Option<Box<BackupStatus>>),
+    /// New repository of the site; `None` if it keeps the present one.
+    Repository(Option<String>),
 }
 
 calls! {
@@ -96,6 +101,12 @@ calls! {
     pub fn back_up_group(job: &BackupJob, run: &str, shard: ShardId) -> GroupProgress {
         BackupRequest::Group { job: Box::new(job.clone()), run: run.to_owned(), shard: shard.0 };
         BackupResponse::Group(progress) => progress,
+    }
+
+    /// Moves a new or cloned site to a repository of its own.
+    pub fn start_afresh() -> Option<String> {
+        BackupRequest::StartAfresh;
+        BackupResponse::Repository(repository) => repository,
     }
 
     /// Archives the log of a group.

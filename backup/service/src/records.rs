@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::ServiceError;
 
-const SECRETS: Setting<SecretsRecord> = Setting::new("backup-secrets", Codec::JSON);
+const SECRETS_NAME: &str = "backup-secrets";
+const SECRETS: Setting<SecretsRecord> = Setting::new(SECRETS_NAME, Codec::JSON);
 const RECORDS: Setting<BackupRecords> = Setting::new("backup-records", Codec::JSON);
 
 /// Secrets used to write backups, with the id of the cluster that owns them.
@@ -20,6 +21,12 @@ const RECORDS: Setting<BackupRecords> = Setting::new("backup-records", Codec::JS
 struct SecretsRecord {
     cluster: String,
     secrets: RepositorySecrets,
+}
+
+/// Returns the ID of the cluster that made a backup, given the settings of its directory.
+pub fn backed_up_cluster(read_setting: impl Fn(&str) -> Option<Vec<u8>>) -> Option<u128> {
+    let record: SecretsRecord = serde_json::from_slice(&read_setting(SECRETS_NAME)?).ok()?;
+    u128::from_str_radix(&record.cluster, 16).ok()
 }
 
 /// Repository that this cluster writes to.
@@ -305,6 +312,8 @@ mod tests {
         let update = |records: &mut BackupRecords| records.verified_ms = Some(7);
         shared(1).update(update).await.unwrap();
         assert_eq!(shared(1).records().await.unwrap().verified_ms, Some(7));
+        let stored = store.setting(SECRETS_NAME).await.unwrap();
+        assert_eq!(backed_up_cluster(|_| stored.clone()), Some(1));
         // The same directory under another id.
         assert_eq!(shared(2).records().await.unwrap().verified_ms, None);
         assert!(shared(2).secrets().await.unwrap() != secrets);

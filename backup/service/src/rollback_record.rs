@@ -30,6 +30,13 @@ pub struct RollbackRecord {
     pub is_skip_complete: bool,
     /// Mailboxes that still need a new UIDVALIDITY, because their account was being moved.
     pub unrenewed: Mailboxes,
+    /// End of the abandoned history. `AbandonedHistory::awaits_skip` reads this and
+    /// `is_skip_complete`.
+    #[serde(default)]
+    pub history_end_ms: Option<i64>,
+    /// True once the directory has had that history, which a merge removes again.
+    #[serde(default)]
+    pub is_history_recorded: bool,
 }
 
 /// Stage of the recovery from a rollback.
@@ -91,9 +98,24 @@ impl RollbackRecord {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_recovery_state::AbandonedHistory;
     use mailrook_store_memory::MemoryCluster;
 
     use super::*;
+
+    #[tokio::test]
+    async fn merge_waits_for_the_skip_of_its_own_rollback() {
+        let (store, absent) = (MemoryCluster::new(), RollbackRecord::default());
+        let detected = RollbackRecord { stage: RollbackStage::Detected, ..absent.clone() };
+        absent.replace(&store, "only used with --to", &detected).await.unwrap();
+        let skipping = RollbackRecord { history_end_ms: Some(7), ..detected };
+        absent.replace(&store, "a", &skipping).await.unwrap();
+        AbandonedHistory { end_ms: 7, forks: BTreeMap::new() }.record(&store).await.unwrap();
+        assert!(AbandonedHistory::awaits_skip(&store).await.unwrap());
+        let skipped = RollbackRecord { is_skip_complete: true, ..skipping.clone() };
+        skipping.replace(&store, "a", &skipped).await.unwrap();
+        assert!(!AbandonedHistory::awaits_skip(&store).await.unwrap());
+    }
 
     #[tokio::test]
     async fn deposed_coordinator_cannot_change_the_record() {

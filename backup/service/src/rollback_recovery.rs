@@ -4,12 +4,13 @@
 //! one that still runs, so it starts its timeline only if its [`Claim`] meets no objection.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
 use futures::future::join_all;
 use mailrook_backup::{BackupWriter, Claim, SkipCounts, recovery_count};
+use mailrook_recovery_state::{AbandonedHistory, mark_clone};
 use mailrook_store_api::{DirectoryCalls, Mailstore, meta::meta_list};
 use mailrook_types::{Feature, FeatureDisabled, ShardId, Timestamp};
 use tracing::warn;
@@ -72,8 +73,11 @@ impl RollbackRecovery {
         started: Timestamp,
     ) -> Result<(), TaskError> {
         let end_ms = guard.with_writer(BackupWriter::history_end_ms).await?;
+        // First, because it makes unknown recipients temporary. A failure must not delay the skip.
+        let recorded = Box::pin(record_history(guard, end_ms)).await;
         let is_uncontested = self.claim(guard, end_ms).await?;
         self.skip(guard, started).await?;
+        recorded?;
         if !is_uncontested {
             let text = "backups resume within a minute, unless the original is still running";
             return Err(TaskError::RolledBack(text.to_owned()));
@@ -146,8 +150,47 @@ impl RollbackRecovery {
     }
 }
 
+/// Records the abandoned history for `mailrook recover`, once for each end.
+async fn record_history(guard: &mut RollbackGuard<'_>, end_ms: i64) -> Result<(), TaskError> {
+    if guard.record.history_end_ms != Some(end_ms) {
+        forget_history(guard).await?;
+        let replace = move |record: &mut RollbackRecord| {
+            record.history_end_ms = Some(end_ms);
+            record.is_history_recorded = false;
+        };
+        guard.update_record(replace).await?;
+    }
+    if guard.record.is_history_recorded {
+        return Ok(());
+    }
+    let replicas = guard.replicas;
+    let mut history = AbandonedHistory { end_ms, forks: BTreeMap::new() };
+    for group in replicas.groups().await? {
+        let found = run_step(replicas, &group, RollbackStep::FindFork { end_ms }).await;
+        let candidates = found.map(|report| report.candidates).unwrap_or_else(|error| {
+            warn!(shard = %group.shard, %error, "cannot tell to which point the data was rolled back");
+            Vec::new()
+        });
+        history.forks.insert(group.shard, candidates);
+    }
+    history.record(&replicas.directory).await.map_err(ServiceError::from)?;
+    guard.update_record(|record| record.is_history_recorded = true).await
+}
+
+/// Forgets the history of a rollback whose claim has not yet succeeded.
+async fn forget_history(guard: &RollbackGuard<'_>) -> Result<(), ServiceError> {
+    let RollbackRecord { stage, history_end_ms, .. } = guard.record;
+    if stage == RollbackStage::Detected && history_end_ms.is_some() {
+        AbandonedHistory::forget(&guard.replicas.directory, history_end_ms).await?;
+    }
+    Ok(())
+}
+
 /// Records that this cluster is a clone, and fails with that error.
 async fn yield_repository(guard: &mut RollbackGuard<'_>) -> Result<(), TaskError> {
+    // The stage is last, because nothing is retried after it.
+    mark_clone(&guard.replicas.directory).await.map_err(ServiceError::from)?;
+    forget_history(guard).await?;
     guard.update_record(|record| record.stage = RollbackStage::Cloned).await?;
     guard.check_stage()
 }
@@ -313,9 +356,14 @@ async fn start_timeline(
         writer.record_skip_counts(SkipCounts { reserved, current })
     };
     guard.with_writer(abandon).await?;
+    // A merge may have ended before there was a hold to release.
+    let listed = AbandonedHistory::list(&guard.replicas.directory).await;
+    if listed.map_err(ServiceError::from)?.iter().all(|history| history.end_ms != end_ms) {
+        guard.with_writer(move |writer| writer.release_abandoned(end_ms)).await?;
+    }
     let stage = RollbackStage::Resumed(Timestamp::now().0);
     guard.update_record(move |record| record.stage = stage).await?;
-    warn!("backups resume on a new timeline; `mailrook status` shows how to restore the lost mail");
+    warn!("backups resume on a new timeline; `mailrook recover` restores the lost mail");
     Ok(())
 }
 

@@ -6,13 +6,14 @@ use mailrook_backup::{first_term, follows_rollback, timeline_of};
 use mailrook_cluster::Node;
 use mailrook_kv::{KvError, ReadView};
 use mailrook_mailbox::{ShardCommand, mailboxes_with_uids_since, serves_account, skip_count};
+use mailrook_recovery_state::ForkCandidate;
 use mailrook_store_api::meta::MetaCommand;
 use mailrook_types::{AccountId, MailboxId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tracing::info;
 
-use crate::error::TaskError;
+use crate::{error::TaskError, rollback_fork::fork_candidates};
 
 /// Number of account and client ids in one skip, as in a quorum recovery.
 const IDS_SKIPPED: u64 = 1_000_000;
@@ -27,6 +28,9 @@ pub struct StepReport {
     pub skips: u32,
     /// Mailboxes that keep their UIDVALIDITY because the group does not serve their account.
     pub unrenewed: Mailboxes,
+    /// Result of [`RollbackStep::FindFork`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<ForkCandidate>,
 }
 
 /// Request to a group's leader.
@@ -44,6 +48,8 @@ pub enum RollbackStep {
     LeaveTimeline(u64),
     /// Reports the mailboxes of `accounts` that have assigned UIDs after `since_ms` as unrenewed.
     Find { accounts: BTreeSet<AccountId>, since_ms: i64 },
+    /// Reports the positions at which the group may have left the history that ends at `end_ms`.
+    FindFork { end_ms: i64 },
 }
 
 impl RollbackStep {
@@ -59,9 +65,14 @@ impl RollbackStep {
             true => 0,
             false => read_state(node, shard, Box::new(skip_count)).await?,
         };
-        let mut unrenewed = Mailboxes::new();
+        let (mut unrenewed, mut candidates) = (Mailboxes::new(), Vec::new());
         match self {
             RollbackStep::CountSkips => {}
+            RollbackStep::FindFork { end_ms } => {
+                let (node, applied) = (Arc::clone(node), group.status().applied_index);
+                let find = move || fork_candidates(&node, shard, applied, end_ms);
+                candidates = spawn_blocking(find).await??;
+            }
             RollbackStep::Skip { skips, .. } if is_meta => {
                 let by = IDS_SKIPPED * u64::from(skips);
                 let skip = MetaCommand::SkipIds { by }.encode();
@@ -91,7 +102,7 @@ impl RollbackStep {
                 node.raise_term(shard, first_term(timeline)).await?;
             }
         }
-        Ok(StepReport { skips: count, unrenewed })
+        Ok(StepReport { skips: count, unrenewed, candidates })
     }
 }
 

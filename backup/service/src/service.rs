@@ -3,6 +3,7 @@
 
 mod maintenance;
 mod probe;
+mod site;
 mod status;
 
 use std::{
@@ -26,7 +27,7 @@ use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::{Mutex, RwLock};
 use tracing::{info, warn};
 
-use self::maintenance::MaintenanceState;
+use self::{maintenance::MaintenanceState, site::KnownSite};
 use crate::{
     access::BackupWorkers,
     archive::ArchiveState,
@@ -70,7 +71,12 @@ pub struct BackupService {
     name: String,
     /// Start time of this process.
     started: Timestamp,
+    /// Settings, with this site's repository in place of `backup.to`.
     config: RwLock<BackupConfig>,
+    /// Locked before `config`.
+    site: Mutex<KnownSite>,
+    /// Notified when `backup.to` may have changed.
+    site_changed: tokio::sync::Notify,
     /// Snapshot runs started on this node, oldest first.
     runs: Mutex<Vec<Arc<RunState>>>,
     /// State of Raft log archiving, while this node is the backup coordinator.
@@ -121,6 +127,8 @@ impl BackupService {
             replicas,
             name,
             started: Timestamp::now(),
+            site: Mutex::new(KnownSite { to: config.to.clone(), ..KnownSite::default() }),
+            site_changed: tokio::sync::Notify::new(),
             config: RwLock::new(config),
             runs: Mutex::default(),
             archive: Mutex::default(),
@@ -136,7 +144,15 @@ impl BackupService {
     }
 
     /// Applies a new configuration.
-    pub fn change_config(&self, config: BackupConfig) {
+    pub fn change_config(&self, mut config: BackupConfig) {
+        let mut site = self.site.lock();
+        site.to = config.to;
+        config.to = site.repository();
+        self.replace_config(config);
+        self.site_changed.notify_one();
+    }
+
+    fn replace_config(&self, config: BackupConfig) {
         let before = std::mem::replace(&mut *self.config.write(), config);
         let to = self.config.read().to.clone();
         if before.to != to {
@@ -162,6 +178,7 @@ impl BackupService {
         Box::pin(async move {
             tokio::select! {
                 _ = self.follow_schedule() => {}
+                _ = self.follow_site() => {}
                 () = shutdown.wait_for_request() => self.workers.own.stop(),
             }
         })
@@ -264,8 +281,9 @@ impl BackupService {
     async fn prepare(&self, config: &BackupConfig) -> Result<BackupJob, ServiceError> {
         let secrets = self.shared().secrets().await?;
         let job = BackupJob::configured(config, &secrets)?;
-        let job = job.ok_or(SettingsError::NoRepository)?;
+        let mut job = job.ok_or(SettingsError::NoRepository)?;
         if !self.records.lock().repositories.contains_key(&job.to) {
+            self.locate(&mut job).await?;
             self.make_repository(&job, false).await?;
         }
         Ok(job)
@@ -459,12 +477,18 @@ impl BackupService {
     ) -> Result<BackupRun, ServiceError> {
         let config = self.config.read().clone();
         let destination = match destination {
-            Some(destination) if Some(&destination.to) != config.to.as_ref() => destination,
+            Some(destination) if !self.is_configured(&destination.to) => destination,
             _ => return self.create_configured(&config, init).await,
         };
         let job = self.job_for(destination, &config).await?;
         self.make_repository(&job, init).await?;
         Ok(self.begin(job, false).to_info())
+    }
+
+    /// True for `backup.to`, and for this site's repository in it.
+    fn is_configured(&self, to: &str) -> bool {
+        let site = self.site.lock();
+        site.to.as_deref() == Some(to) || site.repository().as_deref() == Some(to)
     }
 
     /// Builds the job for a repository given by an administrator.
@@ -496,7 +520,7 @@ impl BackupService {
     ) -> Result<BackupPruned, ServiceError> {
         let config = self.config.read().clone();
         let job = match destination {
-            Some(destination) if Some(&destination.to) != config.to.as_ref() => {
+            Some(destination) if !self.is_configured(&destination.to) => {
                 let mut records = self.shared().records().await?;
                 // This node's retention settings would be the defaults, or those for another
                 // repository.
@@ -554,9 +578,13 @@ impl BackupService {
     ) -> Result<BackupRun, ServiceError> {
         if self.leads_meta_group() {
             let secrets = self.shared().secrets().await?;
-            let job =
+            let mut job =
                 BackupJob::configured(config, &secrets)?.ok_or_else(|| no_repository("--to"))?;
-            if let Err(cause) = self.make_repository(&job, init).await {
+            let prepare = async {
+                self.locate(&mut job).await?;
+                self.make_repository(&job, init).await
+            };
+            if let Err(cause) = prepare.await {
                 let mut failure = self.failure.lock();
                 *failure = Some(SnapshotFailure {
                     cause: cause.to_string(),
@@ -662,6 +690,7 @@ impl BackupService {
                 let config = self.config.read().clone();
                 BackupResponse::Run(Some(Box::new(self.create_configured(&config, init).await?)))
             }
+            BackupRequest::StartAfresh => BackupResponse::Repository(self.start_afresh().await?),
             BackupRequest::Run { id } => BackupResponse::Run(self.own_run(&id).map(Box::new)),
             BackupRequest::Status { cached } => {
                 BackupResponse::Status(self.leader_status(cached).await.map(Box::new))
@@ -707,6 +736,10 @@ impl BackupHost for BackupService {
         is_dry: bool,
     ) -> BoxFuture<'_, Result<BackupPruned, AdminError>> {
         BackupService::prune(self, destination, is_dry).err_into().boxed()
+    }
+
+    fn start_afresh(&self) -> BoxFuture<'_, Result<Option<String>, AdminError>> {
+        self.request_fresh_start().err_into().boxed()
     }
 
     fn run(&self, id: String) -> BoxFuture<'_, Result<BackupRun, AdminError>> {

@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -33,7 +33,7 @@ use crate::{
     shard_worker::{self, GrantedJobs},
 };
 
-/// Interval between checks for new shards.
+/// Interval between checks for new shards, and for the mark of a clone.
 const SHARD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout for pending final replies, measured from the start of shutdown. The systemd unit and the
@@ -60,6 +60,8 @@ pub(crate) struct RunnerState {
     active_jobs: AtomicUsize,
     /// Notified when there are no active jobs left.
     became_idle: Notify,
+    /// True while the cluster is marked as a clone.
+    is_clone: AtomicBool,
     /// Becomes `true` when the runner stops.
     pub(crate) stopping: watch::Sender<bool>,
     shard_workers: Mutex<HashMap<ShardId, mpsc::UnboundedSender<GrantedJobs>>>,
@@ -97,7 +99,8 @@ impl RunnerState {
 
     /// Like [`Self::claim_request`], with all limits multiplied by `factor`.
     fn scaled_claim_request(&self, factor: u32) -> Option<JobClaimRequest> {
-        if *self.stopping.borrow() || self.settings.standby.load(Ordering::Relaxed) {
+        let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
+        if *self.stopping.borrow() || is_set(&self.settings.standby) || is_set(&self.is_clone) {
             return None;
         }
         let room = (ACTIVE_JOBS_MAX * factor as usize)
@@ -174,6 +177,7 @@ impl QueueRunner {
             final_replies: FinalReplies::default(),
             active_jobs: AtomicUsize::new(0),
             became_idle: Notify::new(),
+            is_clone: AtomicBool::new(false),
             stopping: watch::Sender::new(false),
             shard_workers: Mutex::default(),
             remote_poll_interval: Mutex::new(POLL_INTERVAL),
@@ -293,6 +297,11 @@ async fn run_shard_workers(shared: Arc<RunnerState>, dispatcher: Arc<Dispatcher>
         move || recovery::run(Arc::clone(&shared))
     }));
     loop {
+        if let Some(mark) = &shared.settings.clone_mark
+            && let Ok(is_set) = mark.is_set().await
+        {
+            shared.is_clone.store(is_set, Ordering::Relaxed);
+        }
         match shared.queue.shards().await {
             Ok(shards) => {
                 shared.update_poll_interval(&shards);

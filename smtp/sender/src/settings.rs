@@ -6,6 +6,7 @@ use std::{
 };
 
 use mailrook_config::OutgoingConfig;
+use mailrook_recovery_state::CloneMark;
 use mailrook_store_api::shard::QueuedEnvelope;
 use mailrook_types::{Domain, Timestamp, millis};
 
@@ -106,6 +107,8 @@ pub struct QueueRunnerSettings {
     pub jobs_per_destination_max: u32,
     /// While set, the runner claims no jobs, which leaves them to other front ends.
     pub standby: Arc<AtomicBool>,
+    /// Mark that stops the runner, because the cluster's original sends the queued mail.
+    pub clone_mark: Option<CloneMark>,
 }
 
 impl QueueRunnerSettings {
@@ -124,6 +127,7 @@ impl QueueRunnerSettings {
             journal: None,
             jobs_per_destination_max: 100,
             standby: Arc::default(),
+            clone_mark: None,
         }
     }
 

@@ -56,6 +56,21 @@ async fn runner_on_standby_claims_nothing_until_it_ends() {
 }
 
 #[tokio::test]
+async fn clone_claims_nothing_until_its_mark_ends() {
+    let (rig, mut settings) = (Rig::new(), settings());
+    let directory = Arc::new(mailrook_store_memory::MemoryCluster::new());
+    mailrook_recovery_state::mark_clone(&*directory).await.unwrap();
+    settings.clone_mark = Some(mailrook_recovery_state::CloneMark(Arc::clone(&directory) as _));
+    rig.queue(&["a@one.test"]).await;
+    let (runner, _) = rig.runner_with(100, settings);
+    sleep(Duration::from_millis(50)).await;
+    assert!(runner.handle().claim_request().is_none());
+    let end = mailrook_recovery_state::SiteState::update(&*directory, |it| it.is_clone = false);
+    end.await.unwrap();
+    rig.until_empty().await;
+}
+
+#[tokio::test]
 async fn what_is_queued_here_goes_at_once() {
     let rig = Rig::new();
     let (runner, _) = rig.runner(100);

@@ -35,13 +35,13 @@ const TOPICS: &[(&str, &[Row])] = &[
     (
         "Server and cluster",
         &[
-            ("setup, dev", "Set up this machine; run a throwaway test server"),
+            ("setup, doctor", "Set up this machine; check DNS, ports and health"),
             ("serve, reload, stop", "Run the server; reload its settings; stop it"),
-            ("status, doctor", "Show server status; check DNS, ports and health"),
+            ("status, recover", "Show server status; recover from a disaster"),
             ("config, certificate", "Show and change settings; renew ACME certificates"),
             ("cluster, node", "Settings, account moves, virtual IPs; membership"),
             ("admin, audit", "Administrators and API tokens; the audit log"),
-            ("completion, man", "Shell completion scripts; man pages"),
+            ("dev, man, completion", "Run a throwaway server; man pages; shell completion"),
         ],
     ),
 ];

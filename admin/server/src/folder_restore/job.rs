@@ -3,17 +3,20 @@
 //! | key | value |
 //! |---|---|
 //! | `job/ID` | a [`StoredJob`] in JSON, so that every node can report progress |
-//! | `restore`, `preview` | ID of the running job of that kind; a lease |
+//! | `restore`, `preview` | ID of the running job or command of that kind; a lease |
 //!
 //! Concurrent restores would both find a message missing and add it twice. A job therefore stops
 //! writing well before its lease can pass to another.
 
 use std::{sync::Arc, thread, time::Duration};
 
-use mailrook_admin_api::{FolderRestoreJob, FolderRestoreReport, FolderRestoreState};
+use mailrook_admin_api::{
+    FolderRestoreJob, FolderRestoreReport, FolderRestoreState, RESTORE_WRITE_WINDOW,
+};
 use mailrook_admin_host::RestoreMonitor;
 use mailrook_shared_state::{
-    Codec, Expiry, Lease, LeaseRow, LeaseTerms, Table, Token, table_ids::FOLDER_RESTORES,
+    Codec, Expiry, Lease, LeaseHolder, LeaseRow, LeaseTerms, Table, Token,
+    table_ids::FOLDER_RESTORES,
 };
 use mailrook_store_api::{SharedTables, shard::limits::TABLE_ENTRY_BYTES_MAX};
 use mailrook_types::Timestamp;
@@ -31,15 +34,14 @@ pub(super) const FIRST_STEP: &str = "opening the backup";
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Lifetime of a lease.
 const LEASE: Duration = Duration::from_secs(60);
-/// Time after a lease renewal in which a write may begin: longer than a failover. The rest of the
-/// lease lets that write end.
-const WRITE_WINDOW: Duration = Duration::from_secs(20);
+/// Maximum length of the name of a command that holds the lease.
+const HOLDER_BYTES_MAX: usize = 64;
 /// Time for which a job's result is kept.
 const RETENTION: Duration = Duration::from_secs(3600);
 const LEASE_TERMS: LeaseTerms = LeaseTerms {
     duration: LEASE,
     renew_interval: HEARTBEAT,
-    stop_after: Some(WRITE_WINDOW),
+    stop_after: Some(RESTORE_WRITE_WINDOW),
     expiry: Expiry::Stored,
 };
 /// Maximum size of each of a restore report's three lists, so that a job fits into a table entry.
@@ -75,6 +77,30 @@ pub(super) async fn start(
     Ok(tokio::spawn(supervisor.run(monitor, outcome)))
 }
 
+/// Takes, renews or releases the lease of restores for a command. Returns its holder afterwards.
+pub(crate) async fn update_lease(
+    tables: &Arc<dyn SharedTables>,
+    holder: String,
+    release: bool,
+) -> Result<Option<String>, AdminError> {
+    if !(1..=HOLDER_BYTES_MAX).contains(&holder.len()) {
+        return Err(AdminError::Invalid(format!("a holder has 1 to {HOLDER_BYTES_MAX} bytes")));
+    }
+    let mut lease = open_lease(tables, "restore", &holder);
+    lease.refresh().await?;
+    if release {
+        lease.release().await?;
+    } else if !lease.try_acquire().await? && lease.holder() != LeaseHolder::Other {
+        return Err(AdminError::Unavailable("the lease has just changed".to_owned()));
+    }
+    Ok(lease.value().map(|value| String::from_utf8_lossy(value).into_owned()))
+}
+
+fn open_lease(tables: &Arc<dyn SharedTables>, kind: &str, holder: &str) -> Lease<LeaseRow, Token> {
+    let row = LeaseRow::new(Arc::clone(tables), FOLDER_RESTORES, kind.as_bytes());
+    Lease::new(row, Token(holder.as_bytes().to_vec()), LEASE_TERMS)
+}
+
 /// Takes the lease for the job's kind, or names the job that holds it.
 async fn acquire_lease(
     tables: &Arc<dyn SharedTables>,
@@ -84,8 +110,7 @@ async fn acquire_lease(
         true => "preview",
         false => "restore",
     };
-    let row = LeaseRow::new(Arc::clone(tables), FOLDER_RESTORES, kind.as_bytes());
-    let mut lease = Lease::new(row, Token(job.id.clone().into_bytes()), LEASE_TERMS);
+    let mut lease = open_lease(tables, kind, &job.id);
     if lease.try_acquire().await? {
         return Ok(lease);
     }
@@ -248,6 +273,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn commands_and_jobs_exclude_each_other() {
+        let tables: Arc<dyn SharedTables> = Arc::new(MemoryCluster::new());
+        let update = async |holder: &str, release| {
+            update_lease(&tables, holder.to_owned(), release).await.unwrap()
+        };
+        for (holder, release) in [("one", false), ("two", false), ("two", true), ("one", false)] {
+            assert_eq!(update(holder, release).await.as_deref(), Some("one"));
+        }
+        assert!(start(tables.clone(), job("a"), nothing).await.is_err());
+        assert_eq!(update("one", true).await, None);
+        start(tables.clone(), job("a"), nothing).await.unwrap();
+    }
+
+    #[tokio::test]
     async fn the_job_of_a_dead_node_fails_and_can_be_repeated() {
         let store = Arc::new(MemoryCluster::new());
         let (_resume, supervisor) = blocked(&store).await;
@@ -263,7 +302,7 @@ mod tests {
         let store = Arc::new(MemoryCluster::new());
         let (resume, supervisor) = blocked(&store).await;
         store.advance_log_time(LEASE * 2);
-        sleep(WRITE_WINDOW).await;
+        sleep(RESTORE_WRITE_WINDOW).await;
         drop(resume);
         supervisor.await.unwrap();
         let fenced = FolderRestoreState::Failed("fenced".to_owned());

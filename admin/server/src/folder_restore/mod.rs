@@ -14,6 +14,7 @@ use mailrook_admin_host::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 use mailrook_types::{MailboxName, Timestamp};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
+pub(crate) use self::job::update_lease;
 use super::request_handler::{AdminError, AdminResult, RequestHandler, account_info};
 
 /// Limits concurrent snapshot listings, so that a hanging repository blocks only a few threads.

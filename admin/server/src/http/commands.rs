@@ -130,6 +130,24 @@ pub(super) async fn mail(
     Ok(outcome.inspect_err(|error| log("mail", None, &peer, Some(error)))?)
 }
 
+/// Handles a request of `mailrook recover`. Its replies include the cluster's CA, and no audit log can
+/// be written without a quorum, so no token is enough.
+pub(super) async fn recover(
+    State(entry_point): EntryPoint,
+    authentication: Authentication,
+    request: Request,
+) -> Result<Vec<u8>, HttpError> {
+    let caller = authentication.for_monitoring();
+    if !matches!(caller.peer, Peer::Unix { .. }) {
+        let why = "`mailrook recover` must run on a node".to_owned();
+        return Err(forbid(&entry_point, &caller, "recover", None, why).await);
+    }
+    let request = body::read(request, body::MESSAGES).await?;
+    // The step must end even if the command is killed.
+    let step = tokio::spawn(async move { entry_point.recover(&request).await });
+    Ok(step.await.map_err(|error| AdminError::Internal(error.to_string()))?)
+}
+
 async fn require_site_role(
     entry_point: &AdminEntryPoint,
     authentication: Authentication,

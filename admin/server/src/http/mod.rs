@@ -34,6 +34,7 @@ pub fn admin_router(entry_point: Arc<AdminEntryPoint>, console: Router) -> Route
         .route("/v1/status", get(commands::status))
         .route("/v1/restore", post(commands::restore))
         .route("/v1/mail", post(commands::mail))
+        .route("/v1/recover", post(commands::recover))
         .route("/v1/openapi.json", get(async || Json(mailrook_admin_api::openapi())))
         .route("/v1/session", get(session::show).post(session::sign_in).delete(session::sign_out))
         .route("/v1/sign-in", get(session::options))

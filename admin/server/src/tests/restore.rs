@@ -53,6 +53,7 @@ async fn restore(
         mailbox: mailbox.to_owned(),
         uids: uids.to_vec(),
         repair: false,
+        queue: false,
     };
     let messages = AppendBatch { mailbox: MailboxRef::Name(MailboxName::inbox()), messages };
     let body = batch.request_body(&messages.encode());
@@ -273,4 +274,74 @@ async fn restored_account_takes_over_the_id_but_resumes_no_script() {
     step(&server, activate).await;
     let disablement = Disablement::fetch(&server.twin, new).await.unwrap();
     assert!(disablement.unwrap().value.suspends_scripts);
+}
+
+#[tokio::test]
+async fn restored_queued_mail_is_held_and_queued_once_even_after_it_has_left() {
+    use mailrook_store_api::{OutgoingMessage, shard::*};
+    use mailrook_types::{OperationId, StoreClientId};
+
+    let (server, user) = (with_account().await, Address::parse(USER).unwrap());
+    let prepared = PreparedMessage::new(MESSAGE).unwrap();
+    let body = prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec()));
+    let (needs, lifetime) = (TransportRequirements::default(), std::time::Duration::from_secs(99));
+    let OutgoingMessage { envelope, jobs, .. } = OutgoingMessage::new_dsn(
+        user.clone(),
+        prepared.into(),
+        needs,
+        "id",
+        Timestamp::now(),
+        lifetime,
+    );
+    let send = async |key| {
+        let command = ShardCommand::Queue(QueueCommand::Enqueue(Box::new(EnqueueCommand {
+            op: OperationId {
+                client: StoreClientId(0),
+                sequence: 0,
+                number: 0,
+                lowest_unanswered: 0,
+            },
+            message: NewQueuedMessage {
+                envelope: envelope.clone(),
+                body: body.clone(),
+                jobs: jobs.clone(),
+            },
+            key: Some(DeduplicationKey([key; 32])),
+            transmission_id: 0,
+            claim: None,
+        })));
+        let (user, mailbox) = (user.clone(), String::new());
+        let batch = RestoreBatch { user, mailbox, uids: Vec::new(), repair: false, queue: true };
+        match server.client.restore(batch.request_body(&command.encode())).await.unwrap() {
+            AdminReply::Restored { restored: RestoreReply::Policy(state) } => state,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!([send(1).await, send(2).await], [PolicyState::Restored, PolicyState::Unchanged]);
+    let queue = &server.handler.queue;
+    let (shard, id) = queue.find_by_log_id("id-r").await.unwrap()[0];
+    let job = queue.queued_message(shard, id).await.unwrap().unwrap().jobs.remove(0);
+    assert_eq!(job.state, DeliveryJobState::Held);
+    assert_eq!(job.hold.unwrap().reason, HoldReason::Restore);
+    queue.change_jobs(shard, vec![job.id], DeliveryJobAction::Delete).await.unwrap();
+    assert_eq!(send(1).await, PolicyState::Unchanged);
+}
+
+#[tokio::test]
+async fn access_step_reveals_neither_password_hashes_nor_settings() {
+    use mailrook_store_api::meta::{MetaAnswer, meta_query};
+
+    let server = with_account().await;
+    let password = "correct horse battery staple";
+    server
+        .ask(json!({"command": "account-add", "address": "b@example.test", "password": password}))
+        .await;
+    let accounts = meta_query::accounts(None, None, 10).request.encode();
+    let answer = MetaAnswer::decode(&server.handler.read_access(&accounts).await.unwrap());
+    let Ok(MetaAnswer::Accounts(accounts)) = answer else {
+        panic!("{answer:?}");
+    };
+    assert!(accounts[1].credentials[0].verifier.is_empty());
+    let setting = meta_query::setting("site-settings".to_owned()).request.encode();
+    assert!(server.handler.read_access(&setting).await.is_err());
 }

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use mailrook_admin_api::BackupStatus;
 use mailrook_backup::exact_time;
 use mailrook_metrics::MetricsPage;
+use mailrook_recovery_state::RepositoryCheck;
 use mailrook_types::Timestamp;
 
 use super::{BackupService, snapshot_info};
@@ -91,6 +92,7 @@ impl BackupService {
             .filter(|(_, cause)| causes.insert(cause.clone()))
             .map(|(work, cause)| format!("{work}{cause}"))
             .collect();
+        let site = self.site.lock().clone();
         let runs = self.runs.lock();
         let run = runs.iter().rev().find(|run| run.to() == to && !run.has_ended());
         BackupStatus {
@@ -105,6 +107,9 @@ impl BackupService {
             troubles,
             probed: false,
             diverged: archive.is_diverged,
+            cloned: site.state.is_clone,
+            awaits_recovery: site.check() == Some(RepositoryCheck::AwaitsRecovery),
+            occupied: site.check() == Some(RepositoryCheck::Occupied),
             abandoned: archive.abandoned_ms.into_iter().map(exact_time).collect(),
             to,
         }

@@ -19,7 +19,8 @@ pub enum ClientPattern {
 pub struct SigningDomain(AddressPattern);
 
 impl ClientPattern {
-    pub(super) fn parse(text: &str) -> Result<ClientPattern, String> {
+    /// Parses a pattern as the configuration writes it.
+    pub fn parse(text: &str) -> Result<ClientPattern, String> {
         match text {
             "*" => Ok(ClientPattern::Any),
             _ => AddressPattern::parse(text).map(ClientPattern::Named),
@@ -27,7 +28,7 @@ impl ClientPattern {
     }
 
     /// True if this is the wildcard, equals `other`, or matches its only address.
-    pub(super) fn includes(&self, other: &ClientPattern) -> bool {
+    pub fn includes(&self, other: &ClientPattern) -> bool {
         match (self.named(), other.named()) {
             (None, _) => true,
             (Some(wide), Some(AddressPattern::Address(address))) => wide.matches(address),

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use mailrook_recovery_state::{recipient_deferral, unknown_recipient_deferral};
 use mailrook_restored_accounts::current_account;
 use mailrook_store_api::{
     AccountDirectory,
@@ -141,6 +142,10 @@ impl LocalTransport {
                 return Ok(AddressTargets { elsewhere: vec![sender], ..AddressTargets::default() });
             }
         }
+        let deferral = Box::pin(recipient_deferral(directory, Some(address))).await;
+        if let Some(reason) = deferral.map_err(|error| store_error_result(&error))? {
+            return Err(deferred_result("4.3.0", reason));
+        }
         let mut resolution = directory.resolve(address).await;
         if let (Some(backends), Ok(found), true) = (&self.backends, &resolution, is_system_dsn) {
             resolution = Ok(backends.verify(found.clone()).await.resolution);
@@ -225,13 +230,17 @@ pub(super) async fn account_record(
     }
 }
 
-/// Refuses an address that does not exist, unless `mailrook apply` may be about to add it.
+/// Refuses an address that does not exist, unless `mailrook apply` or a recovery may add it.
 async fn unknown_address(directory: &dyn AccountDirectory, address: &Address) -> DeliveryResult {
     match unfinished_domains(directory).await {
         Ok(domains) if domains.contains(&address.domain) => {
             deferred_result("4.3.0", "this domain is still being set up")
         }
-        Ok(_) => no_such_user(),
+        Ok(_) => match unknown_recipient_deferral(directory).await {
+            Ok(Some(reason)) => deferred_result("4.3.0", reason),
+            Ok(None) => no_such_user(),
+            Err(error) => store_error_result(&error),
+        },
         Err(error) => store_error_result(&error),
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod machine_name;
 pub(crate) mod quota;
 pub(crate) mod rate;
 pub(crate) mod recipient;
+mod recovery;
 mod relay;
 pub(crate) mod rewrite;
 mod sender;

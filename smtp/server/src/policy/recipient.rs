@@ -11,7 +11,7 @@ use mailrook_types::{AccountId, Address, Domain, LocalPart, Timestamp};
 
 use super::{
     local_user::{self, AddressOrigin},
-    machine_name, relay, rewrite, store_unreachable, subaddress, unfinished_domains,
+    machine_name, recovery, relay, rewrite, store_unreachable, subaddress, unfinished_domains,
 };
 use crate::{SmtpServerSettings, outgoing::OutgoingQueue};
 
@@ -134,6 +134,7 @@ pub(crate) async fn resolve_recipient(
     lookup: RecipientLookup<'_>,
     path: ForwardPath,
 ) -> Result<RecipientRoute, SmtpReply> {
+    Box::pin(recovery::check(lookup.directory, &path)).await?;
     let (address, verified) = lookup.resolve_address(path).await?;
     let VerifiedResolution { resolution, is_unverified } = verified;
     // SRS addresses accept only bounces. Anyone who received forwarded mail knows such an address,
@@ -249,12 +250,14 @@ impl RecipientLookup<'_> {
                 if !self.authenticated {
                     relay::check_domains(self.directory).await?;
                     unfinished_domains::check(self.directory, &address.domain).await?;
+                    recovery::check_unknown(self.directory).await?;
                 }
                 relay::check_relay(self.outgoing, self.authenticated, &address.domain).await?;
                 (Vec::new(), RemoteDelivery::Relayed, Vec::new())
             }
             RecipientResolution::NoSuchUser => {
                 unfinished_domains::check(self.directory, &address.domain).await?;
+                recovery::check_unknown(self.directory).await?;
                 return Err(SmtpReply::new(
                     ReplyCode::MailboxUnavailable550,
                     EnhancedCode::NO_SUCH_MAILBOX,
@@ -355,8 +358,13 @@ mod tests {
             Box::pin(async { Ok(MetaReply::Done) })
         }
 
-        fn query(&self, _query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-            Box::pin(async { Ok(MetaAnswer::Resolution(RecipientResolution::TooManyTargets)) })
+        fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
+            Box::pin(async move {
+                Ok(match query {
+                    MetaQuery::Setting { .. } => MetaAnswer::Setting(None),
+                    _ => MetaAnswer::Resolution(RecipientResolution::TooManyTargets),
+                })
+            })
         }
     }
 
