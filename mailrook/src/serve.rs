@@ -1,6 +1,13 @@
 //! `mailrook serve`: runs a server in the foreground until a signal or an administrator stops it.
 
-use std::{io, time::Duration};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use mailrook_config::{Config, ConfigSource};
 use mailrook_control::FEATURE_LEVELS;
@@ -10,45 +17,67 @@ use tracing::{error, info};
 
 use crate::{
     allocator, logging, process,
-    server::{Server, StartOptions},
+    server::{Restart, Server, StartOptions},
 };
 
 /// Runs the server until it is stopped.
 ///
 /// # Errors
 /// Returns the reason why the server could not start.
-pub fn run(source: ConfigSource, config: Config, keep_root: bool) -> Result<(), String> {
+pub fn run(mut source: ConfigSource, mut config: Config, keep_root: bool) -> Result<(), String> {
     let config_path = source.path();
     // A pipe cannot be read a second time.
     if config_path.is_file() || !config_path.exists() {
         allocator::fit_to_budget(config.memory.budget_bytes())?;
     }
     let log = logging::start(config.log.level, config.log.format)?;
-    let start = StartOptions {
-        config,
-        source,
-        log,
-        keep_root,
-        // Faults are injected only in throwaway servers.
-        plant: if keep_root { crate::dev::planted()? } else { None },
-        levels: if keep_root { crate::dev::levels()? } else { FEATURE_LEVELS },
-    };
-    let runtime = runtime()?;
-    let served = runtime.block_on(async {
-        let descriptors = process::raise_descriptors();
-        let mut signals = SignalHandlers::take().map_err(|error| error.to_string())?;
-        let server = signals.or_started(Server::start(start)).await?;
-        info!(version = env!("CARGO_PKG_VERSION"), open_files_max = descriptors, "ready");
-        process::notify_systemd("READY=1");
-        signals.until_stopped(&server).await;
-        process::notify_systemd("STOPPING=1");
-        server.stop().await;
-        Ok(())
-    });
-    runtime.shutdown_timeout(BLOCKED_THREADS_TIMEOUT);
-    kill_after(EXIT_TIMEOUT);
-    served
+    let (restart, descriptors) = (Arc::<Restart>::default(), process::raise_descriptors());
+    // The handlers outlast each runtime, so no signal is lost during a restart.
+    let mut handlers = None;
+    loop {
+        let start = StartOptions {
+            config: config.clone(),
+            source: source.clone(),
+            log: log.clone(),
+            keep_root,
+            // Faults are injected only in throwaway servers.
+            plant: if keep_root { crate::dev::planted()? } else { None },
+            levels: if keep_root { crate::dev::levels()? } else { FEATURE_LEVELS },
+            restart: Arc::clone(&restart),
+        };
+        let runtime = runtime()?;
+        let served = runtime.block_on(async {
+            let signals = handlers.take().map_or_else(SignalHandlers::take, Ok);
+            let signals = handlers.insert(signals.map_err(|error| error.to_string())?);
+            let server = signals.or_started(Server::start(start)).await?;
+            info!(version = env!("CARGO_PKG_VERSION"), open_files_max = descriptors, "ready");
+            process::notify_systemd("READY=1");
+            signals.until_stopped(&server).await;
+            match restart.is_requested() {
+                true => announce_reload(),
+                false => process::notify_systemd("STOPPING=1"),
+            }
+            server.stop().await;
+            Ok(())
+        });
+        runtime.shutdown_timeout(BLOCKED_THREADS_TIMEOUT);
+        if !restart.is_requested() {
+            kill_after(EXIT_TIMEOUT);
+            return served;
+        }
+        RESTARTS.fetch_add(1, Ordering::AcqRel);
+        info!("restarting to apply the recovery");
+        // A file that only root can read has not been reloaded either.
+        if let Ok(current) = ConfigSource::load(source.path())
+            && let Ok((local, _)) = current.local_config()
+        {
+            (source, config) = (current, local);
+        }
+    }
 }
+
+/// Number of restarts within this process.
+static RESTARTS: AtomicU32 = AtomicU32::new(0);
 
 /// Time to wait for blocked threads at exit, after the store is closed. A hung backup repository
 /// can block a thread for minutes.
@@ -107,7 +136,7 @@ impl SignalHandlers {
     }
 
     /// Waits for a stop signal, and reloads on SIGHUP.
-    pub async fn until_stopped(mut self, server: &Server) {
+    pub async fn until_stopped(&mut self, server: &Server) {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => break,
@@ -119,8 +148,9 @@ impl SignalHandlers {
         info!("stopping");
         kill_after(server.drain_time() + STOP_TIMEOUT);
         // A second signal exits immediately; acknowledged mail is already on disk.
+        let Ok(mut second) = SignalHandlers::take() else { return };
         tokio::spawn(async move {
-            tokio::select! { _ = self.terminate.recv() => {}, _ = self.interrupt.recv() => {} }
+            tokio::select! { _ = second.terminate.recv() => {}, _ = second.interrupt.recv() => {} }
             kill_after(EXIT_TIMEOUT);
             logging::flush();
             std::process::exit(1);
@@ -128,11 +158,15 @@ impl SignalHandlers {
     }
 }
 
-/// Kills this process if it still runs after `timeout`. With a hung disk even `exit` would block,
+/// Kills this process if it has neither ended nor restarted after `timeout`. With a hung disk even `exit` would block,
 /// because RocksDB joins its threads then. Acknowledged mail is already in the Raft log.
 fn kill_after(timeout: Duration) {
+    let restarts = RESTARTS.load(Ordering::Acquire);
     std::thread::spawn(move || {
         std::thread::sleep(timeout);
+        if RESTARTS.load(Ordering::Acquire) != restarts {
+            return;
+        }
         error!("the shutdown timed out, and the process is being killed; check the disk");
         logging::flush();
         let _ = kill_process(getpid(), rustix::process::Signal::KILL);
@@ -141,8 +175,12 @@ fn kill_after(timeout: Duration) {
     });
 }
 
-fn reload(server: &Server) {
+fn announce_reload() {
     process::notify_systemd(&format!("RELOADING=1\nMONOTONIC_USEC={}", process::monotonic_us()));
+}
+
+fn reload(server: &Server) {
+    announce_reload();
     if let Err(why) = server.running().reload() {
         error!(%why, "reload failed; nothing was changed");
     }

@@ -130,6 +130,26 @@ fn node_beside_an_outdated_release_refuses_to_run_and_its_advice_works() {
 }
 
 #[test]
+#[ignore = "needs --long"]
+fn recover_refuses_beside_the_previous_release() {
+    let program = Some(released_program(PREVIOUS));
+    let options = ClusterOptions { accounts: 1, program, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start(options).unwrap();
+    cluster.upgrade_node(0, &mailrook_bin().unwrap()).unwrap();
+    cluster.kill9(2).unwrap();
+    // A node of that release is neither a survivor nor silent.
+    for lost in [&[2][..], &[1, 2]] {
+        let names = Vec::from_iter(lost.iter().map(|number| cluster.member(*number).name()));
+        let recover = ["recover", "--yes", "--lost", &names.join(",")];
+        let refusal = cluster.member(0).ask(&recover, "").unwrap_err().to_string();
+        assert!(refusal.contains("it runs an older release"), "{refusal}");
+    }
+    cluster.start_node(2).unwrap();
+    cluster.wait_until_whole().unwrap();
+    cluster.verify().unwrap();
+}
+
+#[test]
 fn single_server_keeps_its_level_and_delay_until_cluster_upgrade() {
     const LEVEL_MAX: &str = "MAILROOK_FEATURE_LEVEL_MAX";
     let mut site = Node::start_with(NodeOptions {

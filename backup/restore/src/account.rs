@@ -58,7 +58,7 @@ pub(super) struct AccountRestore<'a> {
     pub(super) server: &'a AdminConnection,
     pub(super) recreated: &'a Recreated<'a>,
     pub(super) observer: &'a dyn RestoreObserver,
-    /// Holder of the lease; set only if the restore runs inside a server.
+    /// Holder of the lease; `None` in a dry run, and with a server of version 0.4.0.
     pub(super) monitor: Option<&'a RestoreMonitor>,
 }
 
@@ -228,16 +228,10 @@ impl AccountRestore<'_> {
                 present.exclude(&state.replay.deletions.lookalikes(&state.contents()?));
             }
             let mut report = AccountReport {
-                address: address.clone(),
-                dry_run: self.dry_run,
-                mailboxes: Vec::new(),
-                selected: 0,
                 creates: is_recreated,
                 deletions: (state.replay.deletions.first).zip(state.replay.deletions.last),
-                notes: Vec::new(),
-                share_notes: Vec::new(),
-                references: None,
                 losses: state.replay.problems.clone(),
+                ..AccountReport::new(address.clone(), self.dry_run)
             };
             if *address != record.address {
                 report

@@ -45,6 +45,22 @@ pub(super) struct AccountReport {
 }
 
 impl AccountReport {
+    /// Creates the report of a restore that has found nothing yet.
+    pub(super) fn new(address: Address, dry_run: bool) -> AccountReport {
+        AccountReport {
+            address,
+            dry_run,
+            mailboxes: Vec::new(),
+            selected: 0,
+            creates: false,
+            deletions: None,
+            notes: Vec::new(),
+            share_notes: Vec::new(),
+            references: None,
+            losses: Vec::new(),
+        }
+    }
+
     pub(super) fn missing(&self) -> usize {
         self.mailboxes.iter().map(|of| of.missing).sum()
     }

@@ -13,6 +13,7 @@ use tokio::runtime::Builder;
 use super::error::{RestoreError, failed};
 
 /// Blocking counterpart of [`AdminClient`].
+#[derive(Clone)]
 pub(super) struct AdminConnection {
     client: AdminClient,
     reports_damage: OnceLock<bool>,
@@ -26,6 +27,11 @@ impl AdminConnection {
 
     pub(super) fn send<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
         block_on(self.client.send(call))
+    }
+
+    /// Sends a request whose reply does not matter.
+    pub(super) fn execute(&self, request: &AdminRequest) -> Result<(), RestoreError> {
+        block_on(self.client.call(request)).map(drop)
     }
 
     /// Like [`AdminConnection::send`], but returns `None` if the server is too old to know the call.

@@ -44,6 +44,7 @@ impl MessageBatch {
                 mailbox: mailbox.to_owned(),
                 uids: Vec::new(),
                 repair: false,
+                queue: false,
             },
             messages: Vec::new(),
             bytes: 0,

@@ -27,8 +27,9 @@ use mailrook_kv::{
 use mailrook_mailbox::{ShardStateMachine, mark_part_lost, visit_chunk_keys};
 use mailrook_store_api::{
     meta::{
-        AccountRecord, MetaCommand, MetaQueryCall, MetaStateMachine, SETTING_RESTORED_IN_PARTS,
-        answer_query, decode_log_command, forget_machines, meta_query,
+        AccountRecord, MachineRecords, MetaCommand, MetaQueryCall, MetaStateMachine,
+        SETTING_RESTORED_IN_PARTS, adopt_machines, answer_query, decode_log_command,
+        forget_machines, meta_query,
     },
     shard::{
         AccountMoveStage, DeliveryJobId, DeliveryJobInfo, HoldOwner, HoldReason, JobHold,
@@ -78,6 +79,23 @@ pub(super) type Progress<'a> = &'a dyn Fn(&str);
 /// Callback for damage in the backup, called before anything that depends on the damage is stored.
 pub(super) type DamageHook<'a> = &'a dyn Fn() -> Result<(), RestoreError>;
 
+/// Last changes to the imported groups.
+pub(super) struct Sealing {
+    /// Number of times that UIDs and IDs are skipped.
+    pub skips: u32,
+    pub directory: DirectorySealing,
+}
+
+/// Cluster that the imported directory is for.
+pub(super) enum DirectorySealing {
+    /// One that begins with this machine.
+    NewCluster,
+    /// Another one, which keeps its nodes and CAs.
+    RunningCluster(MachineRecords),
+    /// The one that was backed up.
+    InPlace,
+}
+
 /// Damage encountered while importing a shard.
 #[derive(Default)]
 struct ShardDamage {
@@ -100,6 +118,7 @@ pub(super) fn import_cluster(
     source: &dyn GroupSource,
     progress: Progress<'_>,
     on_damage: DamageHook<'_>,
+    sealing: &Sealing,
 ) -> Result<Losses, RestoreError> {
     let shards = || import.groups().filter(|group| group.shard() != ShardId::META);
     let mut damage = BTreeMap::new();
@@ -137,7 +156,7 @@ pub(super) fn import_cluster(
             }
         }
         progress(&format!("shard {shard}: holding outgoing mail"));
-        seal_shard(group, has_reasons, |view, time_ms| {
+        seal_shard(group, sealing.skips, has_reasons, |view, time_ms| {
             let operations = &mut OfflineOperations::new(time_ms);
             if damage.has_logged_losses {
                 damage.chunks.add_logged(view, source, shard)?;
@@ -157,8 +176,20 @@ pub(super) fn import_cluster(
             Ok(())
         })?;
     }
-    seal_directory(meta, is_part(import, source).then_some(backed_up))?;
+    let is_divided = is_part(import, source);
+    let imported = import.groups().map(GroupImport::shard).collect();
+    seal_directory(meta, sealing, if is_divided { backed_up } else { imported }, is_divided)?;
     Ok(losses)
+}
+
+/// Prepares a shard for startup without any data.
+pub(super) fn seal_empty(group: &GroupImport) -> Result<(), RestoreError> {
+    if group.stage() == ImportStage::Records {
+        // Log time must not begin in 1970, because UIDVALIDITY follows it.
+        let start = ImportPosition { time_ms: Timestamp::now().0, ..ImportPosition::default() };
+        group.finish_records(start).map_err(write_error)?;
+    }
+    seal_shard(group, 1, false, |_, _| Ok(()))
 }
 
 /// True if other machines import some of the shards.
@@ -593,6 +624,7 @@ pub(super) fn read_directory<T>(meta: &GroupImport, call: MetaQueryCall<T>) -> R
 /// target time are not reused and no mail is sent twice.
 fn seal_shard(
     group: &GroupImport,
+    skips: u32,
     has_reasons: bool,
     repair: impl FnOnce(&mut StateView<'_>, i64) -> Result<(), RestoreError>,
 ) -> Result<(), RestoreError> {
@@ -601,25 +633,13 @@ fn seal_shard(
     }
     let sealed = group.seal(|view, time_ms| {
         repair(view, time_ms).map_err(|error| KvError::Engine(error.to_string()))?;
-        ShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
+        for _ in 0..skips {
+            ShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
+        }
         let mut after = None;
         loop {
             let (jobs, next) = list_jobs(view, time_ms, after)?;
-            // Jobs that are already held keep their reason.
-            let mut hold = QueueCommand::Hold {
-                jobs: jobs.iter().map(|job| job.id).collect(),
-                hold: JobHold {
-                    reason: HoldReason::Restore,
-                    owner: HoldOwner::Site,
-                    detail: "may have been sent since the backup".to_owned(),
-                    since: Timestamp(time_ms),
-                },
-            };
-            if !has_reasons {
-                hold.strip_custody();
-            }
-            if !jobs.is_empty() {
-                let hold = ShardCommand::Queue(hold).encode();
+            for hold in hold_commands(&jobs, Timestamp(time_ms), has_reasons) {
                 ShardStateMachine.apply(view, time_ms, &hold)?;
             }
             if next.is_none() {
@@ -629,6 +649,24 @@ fn seal_shard(
         }
     });
     sealed.map_err(failed)
+}
+
+/// Encodes the commands that hold jobs from a backup. Jobs that are already held keep their reason.
+pub(super) fn hold_commands(
+    jobs: &[DeliveryJobInfo],
+    since: Timestamp,
+    has_reasons: bool,
+) -> Vec<Vec<u8>> {
+    let command = |jobs: &[DeliveryJobInfo]| {
+        let detail = "may have been sent since the backup".to_owned();
+        let hold = JobHold { reason: HoldReason::Restore, owner: HoldOwner::Site, detail, since };
+        let mut hold = QueueCommand::Hold { jobs: jobs.iter().map(|job| job.id).collect(), hold };
+        if !has_reasons {
+            hold.strip_custody();
+        }
+        ShardCommand::Queue(hold).encode()
+    };
+    jobs.chunks(JOBS_LISTED_MAX as usize).map(command).collect()
 }
 
 /// Returns one page of a shard's queue, and the cursor for the next page.
@@ -683,27 +721,43 @@ pub(super) fn held_jobs(
     Ok((held, count))
 }
 
-/// Prepares the restored account directory for startup as a single-node cluster. In a restore onto
-/// several machines, `divided` lists the groups of all parts.
-fn seal_directory(meta: &GroupImport, divided: Option<Vec<ShardId>>) -> Result<(), RestoreError> {
+/// Prepares the restored account directory for startup. `groups` are those of the whole cluster,
+/// which `is_divided` among several machines.
+fn seal_directory(
+    meta: &GroupImport,
+    sealing: &Sealing,
+    mut groups: Vec<ShardId>,
+    is_divided: bool,
+) -> Result<(), RestoreError> {
     if meta.stage() == ImportStage::Sealed {
         return Ok(());
     }
+    groups.retain(|shard| *shard != ShardId::META);
     let sealed = meta.seal(|view, time_ms| {
-        let skip = MetaCommand::SkipIds { by: IDS_SKIPPED };
-        MetaStateMachine.apply(view, time_ms, &skip.encode())?;
-        forget_machines(view)?;
-        if let Some(mut shards) = divided {
-            // The planner would create a shard that is not open for accounts, as an empty one.
-            shards.retain(|shard| *shard != ShardId::META);
-            MetaStateMachine.apply(view, time_ms, &MetaCommand::SetShards(shards).encode())?;
-            // It would also copy every shard to the first machines that join.
-            MetaStateMachine.apply(view, time_ms, &MetaCommand::SetCopies(1).encode())?;
-            let marker = MetaCommand::PutSetting {
-                name: SETTING_RESTORED_IN_PARTS.to_owned(),
-                value: Some(vec![1]),
-            };
-            MetaStateMachine.apply(view, time_ms, &marker.encode())?;
+        let mut commands =
+            vec![MetaCommand::SkipIds { by: IDS_SKIPPED * u64::from(sealing.skips) }];
+        match &sealing.directory {
+            DirectorySealing::InPlace => {}
+            DirectorySealing::RunningCluster(machines) => {
+                forget_machines(view)?;
+                adopt_machines(view, machines.clone());
+                // The new cluster may have more shards than the backup.
+                commands.push(MetaCommand::AddShards { to: groups.len() as u32 });
+                commands.push(MetaCommand::SetShards(groups));
+            }
+            DirectorySealing::NewCluster if is_divided => {
+                forget_machines(view)?;
+                // The planner would create a shard that is not open for accounts, as an empty one.
+                commands.push(MetaCommand::SetShards(groups));
+                // It would also copy every shard to the first machines that join.
+                commands.push(MetaCommand::SetCopies(1));
+                let name = SETTING_RESTORED_IN_PARTS.to_owned();
+                commands.push(MetaCommand::PutSetting { name, value: Some(vec![1]) });
+            }
+            DirectorySealing::NewCluster => forget_machines(view)?,
+        }
+        for command in commands {
+            MetaStateMachine.apply(view, time_ms, &command.encode())?;
         }
         Ok::<(), ApplyError>(())
     });

@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 
 use mailrook_admin_api::{AdminClient, FolderRestoreReport, RecoveryPoint, RestoredFolder};
 use mailrook_admin_host::{AdminError, FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
-use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity};
-use mailrook_backup_service::{SettingsError, cache_dir, configured_access};
+use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity, find_site};
+use mailrook_backup_service::{cache_dir, configured_access};
 use mailrook_config::Config;
 use mailrook_store_api::meta::{AccountRecord, meta_query};
 use mailrook_types::Timestamp;
@@ -29,22 +29,29 @@ use super::{
 /// Restores folders from a server's configured backup repository.
 pub struct FolderRestorer {
     repository: String,
+    /// Repository of this site, which may be one of several in `repository`.
+    own: Option<String>,
     config: Config,
 }
 
 impl FolderRestorer {
-    /// Creates the restorer; returns `None` if no backup repository is configured.
-    pub fn new(config: &Config) -> Option<FolderRestorer> {
-        Some(FolderRestorer { repository: config.backup.to.clone()?, config: config.clone() })
+    /// Creates the restorer; returns `None` if no backup repository is configured. `own` is the
+    /// repository of the server's last snapshot.
+    pub fn new(config: &Config, own: Option<String>) -> Option<FolderRestorer> {
+        Some(FolderRestorer { repository: config.backup.to.clone()?, own, config: config.clone() })
     }
 
-    fn target(&self) -> Result<BackupTarget, SettingsError> {
-        mailrook_backup_service::target(&self.repository, &configured_access(&self.config.backup)?)
+    /// Finds the site whose backups cover a time.
+    fn target(&self, at_ms: i64) -> Result<BackupTarget, RestoreError> {
+        let access = configured_access(&self.config.backup).map_err(failed)?;
+        let location =
+            mailrook_backup_service::target(&self.repository, &access).map_err(failed)?;
+        Ok(find_site(&location, || self.own.clone(), |of| of.recovery_point_ms() <= at_ms)?)
     }
 
     fn open(&self, task: &FolderRestoreTask) -> Result<RepositorySource, RestoreError> {
         let identity = Identity::parse(task.key.reveal()).map_err(failed)?;
-        let target = self.target().map_err(failed)?;
+        let target = self.target(task.at.0)?;
         let reader = BackupReader::open_with_copies(&target, &identity, &cache_dir(&self.config));
         RepositorySource::read_by(reader?, Some(task.at))
     }
@@ -96,7 +103,7 @@ impl FolderRestoreHost for FolderRestorer {
     }
 
     fn snapshots(&self) -> Result<Vec<RecoveryPoint>, AdminError> {
-        let target = self.target().map_err(admin_refusal)?;
+        let target = self.target(i64::MAX).map_err(admin_refusal)?;
         let listed = BackupCatalog::open(&target).and_then(|catalog| catalog.snapshots());
         let snapshots = listed.map_err(admin_refusal)?;
         let mut points = Vec::from_iter(snapshots.iter().map(|snapshot| RecoveryPoint {

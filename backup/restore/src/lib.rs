@@ -1,4 +1,4 @@
-//! The commands that read a backup: `mailrook restore`, and `mailrook backup list`, `browse` and `verify`.
+//! The commands that read a backup: `mailrook recover` and `restore`, and `mailrook backup list`, `browse` and `verify`.
 //!
 //! These commands open the repository directly, with the secret key that no server stores. Accounts
 //! and domains are restored through the admin API of a running server; a cluster is restored into a
@@ -22,6 +22,7 @@ mod cluster_part;
 mod command;
 mod comparison;
 mod contacts;
+mod continued_source;
 mod counterparts;
 mod current_names;
 mod deletions;
@@ -30,6 +31,7 @@ mod domain;
 mod empty_result;
 mod error;
 mod folder_restorer;
+mod lease;
 mod live_account;
 mod live_directory;
 mod log_replay;
@@ -37,11 +39,13 @@ mod losses;
 mod lost_bodies;
 mod mail_transfer;
 mod mbox;
+mod merge;
 mod moving_account;
 mod observer;
 mod offline_commands;
 mod point_in_time;
 mod policies;
+mod queue_replay;
 mod recreated;
 mod redirects;
 mod references;
@@ -60,6 +64,7 @@ mod tests;
 mod trial_restore;
 
 pub use self::command::{
-    BackupCommand, PrepareDataDir, RecoveryAdvice, RestoreCommand, run_backup, run_restore,
+    BackupCommand, PrepareDataDir, RecoverArguments, RecoveryAdvice, RestoreCommand,
+    recovery_files, run_backup, run_recover, run_restore,
 };
 pub use self::folder_restorer::FolderRestorer;

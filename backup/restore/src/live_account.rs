@@ -30,7 +30,7 @@ pub(super) struct LiveAccount<'c> {
     /// The account's address, or a staging address while a removed account is being restored.
     pub(super) address: Address,
     pub(super) mailboxes: BTreeSet<String>,
-    /// Holder of the lease; set only if the restore runs inside a server.
+    /// Holder of the lease; `None` in a dry run, and with a server of version 0.4.0.
     pub(super) monitor: Option<&'c RestoreMonitor>,
 }
 
@@ -72,6 +72,8 @@ impl<'c> LiveAccount<'c> {
             passwords: passwords.collect(),
             second_factor: past_second_factor(directory, record)?,
         })?;
+        let defer = restore_calls::defer(account.address.clone(), record.address.clone());
+        server.send_if_supported(defer)?;
         account.list_mailboxes()?;
         Ok(account)
     }
@@ -144,7 +146,8 @@ impl<'c> LiveAccount<'c> {
         Ok(shares.partition(|share| share.mailbox == mailbox))
     }
 
-    fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, RestoreError> {
+    /// Reads the mailboxes, and keeps their names.
+    pub(super) fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, RestoreError> {
         let (_, mailboxes) = self.server.send(AdminRequest::mailbox_list(self.address.clone()))?;
         self.mailboxes = mailboxes.iter().map(|info| info.name.clone()).collect();
         Ok(mailboxes)

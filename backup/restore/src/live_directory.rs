@@ -168,6 +168,11 @@ pub(super) fn is_staging_address(address: &Address) -> bool {
     address.to_string().starts_with(RESTORE_STAGING_PREFIX)
 }
 
+/// Address that stands for the whole site in restore steps and in the audit log.
+pub(super) fn site_subject() -> Address {
+    Address::parse("recover@site.invalid").expect("this is a valid address")
+}
+
 /// Address that stands for a domain in restore steps and in the audit log.
 pub(super) fn postmaster(domain: &Domain) -> Address {
     Address {

@@ -367,7 +367,7 @@ fn former_address(kind: PolicyKind, value: &[u8]) -> Option<Address> {
 }
 
 /// Describes a policy record, such as `send-as grant of info@example.org for ann@example.org`.
-fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> String {
+pub(super) fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> String {
     // The record of a former address is named by a digest.
     let address = former_address(kind, value).map(|address| address.to_string());
     let name = address.as_deref().unwrap_or(name);

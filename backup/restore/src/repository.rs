@@ -94,6 +94,28 @@ impl RepositorySource {
         reader: BackupReader,
         until: Option<Timestamp>,
     ) -> Result<RepositorySource, RestoreError> {
+        RepositorySource::sharing(Rc::new(reader), until)
+    }
+
+    /// Returns a source for another target time in the same repository.
+    pub(super) fn at(&self, until: Timestamp) -> Result<RepositorySource, RestoreError> {
+        RepositorySource::sharing(Rc::clone(&self.reader), Some(until))
+    }
+
+    /// Returns the recovery point of the first snapshot after `time`.
+    pub(super) fn snapshot_after(
+        &self,
+        time: Timestamp,
+    ) -> Result<Option<Timestamp>, RestoreError> {
+        let snapshots = self.reader.snapshots()?;
+        let points = snapshots.iter().map(|of| Timestamp(of.recovery_point_ms()));
+        Ok(points.filter(|point| *point > time).min())
+    }
+
+    fn sharing(
+        reader: Rc<BackupReader>,
+        until: Option<Timestamp>,
+    ) -> Result<RepositorySource, RestoreError> {
         let until_ms = until.map_or(i64::MAX, |until| until.0);
         let snapshot = reader.snapshot_before(until_ms);
         let damaged = reader.damaged_snapshots()?;
@@ -103,7 +125,7 @@ impl RepositorySource {
         })?;
         let mut source = RepositorySource {
             complete_until: Timestamp(reader.complete_until_ms()?),
-            reader: Rc::new(reader),
+            reader,
             search: Rc::default(),
             damage: Rc::new(RefCell::new(damaged.iter().map(ToString::to_string).collect())),
             lost_snapshot: None,

@@ -3,7 +3,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, HashMap, HashSet},
-    ops::{Bound, ControlFlow},
+    ops::{Bound, ControlFlow, Range},
 };
 
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
@@ -21,10 +21,10 @@ const BODY_LOOKUPS_MAX: usize = 64;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// In-memory copy of a Raft group's records whose keys start with a given prefix.
+/// In-memory copy of a Raft group's records in a range of keys.
 pub(super) struct LoadedRecords {
     shard: ShardId,
-    prefix: Vec<u8>,
+    keys: Range<Vec<u8>>,
     index: Records,
     detail: Records,
 }
@@ -36,25 +36,31 @@ impl LoadedRecords {
         shard: ShardId,
         prefix: &[u8],
     ) -> Result<LoadedRecords, RestoreError> {
+        let end = match prefix.is_empty() {
+            true => vec![0xff; 64],
+            false => prefix_end(prefix),
+        };
+        LoadedRecords::load_range(source, shard, prefix.to_vec()..end)
+    }
+
+    /// Loads the records in a range.
+    pub(super) fn load_range(
+        source: &dyn GroupSource,
+        shard: ShardId,
+        keys: Range<Vec<u8>>,
+    ) -> Result<LoadedRecords, RestoreError> {
+        let range = (keys.start.as_slice(), keys.end.as_slice());
         let load = |space| {
             // Building the map from sorted records needs no search for each of them.
             let mut records = Vec::new();
-            let end = match prefix.is_empty() {
-                true => vec![0xff; 64],
-                false => prefix_end(prefix),
-            };
-            let visited = source.visit_records(shard, space, (prefix, &end), &mut |key, value| {
+            let visited = source.visit_records(shard, space, range, &mut |key, value| {
                 records.push((key.to_vec(), value.to_vec()));
                 ControlFlow::Continue(())
             });
             visited.map(|()| Records::from_iter(records))
         };
-        Ok(LoadedRecords {
-            shard,
-            prefix: prefix.to_vec(),
-            index: load(KeySpace::Index)?,
-            detail: load(KeySpace::Detail)?,
-        })
+        let (index, detail) = (load(KeySpace::Index)?, load(KeySpace::Detail)?);
+        Ok(LoadedRecords { shard, keys, index, detail })
     }
 }
 
@@ -169,7 +175,8 @@ impl<'a> BackupView<'a> {
             KeySpace::Detail => &self.loaded.detail,
             KeySpace::Body => return None,
         };
-        start.starts_with(&self.loaded.prefix).then_some(records)
+        let keys = &self.loaded.keys;
+        (keys.start.as_slice()..keys.end.as_slice()).contains(&start).then_some(records)
     }
 }
 

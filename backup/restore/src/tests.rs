@@ -6,6 +6,7 @@ mod encodings;
 mod feature_level;
 mod holds;
 mod lost_bodies;
+mod merge;
 mod parts;
 mod timelines;
 
@@ -44,7 +45,7 @@ use mailrook_types::{
 
 use super::{
     account_state::{AccountState, DirectoryState},
-    cluster_import::{held_jobs, import_cluster},
+    cluster_import::{DirectorySealing, Sealing, held_jobs, import_cluster},
     error::RestoreError,
     repository::RepositorySource,
     source::{EntryVisitor, GroupSource, RecordVisitor},
@@ -96,6 +97,8 @@ struct TestCluster {
     operations: u64,
     until_ms: i64,
 }
+
+const NEW_CLUSTER: Sealing = Sealing { skips: 1, directory: DirectorySealing::NewCluster };
 
 const ONE: ShardId = ShardId(1);
 const TWO: ShardId = ShardId(2);
@@ -360,11 +363,11 @@ fn a_cluster_is_restored_to_any_point_in_time() {
 
     let open = || DataDirImport::open(&import_folder(&store), &cluster.shards(), "").unwrap();
     let import = open();
-    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     // Said again, as after an interruption, it has nothing left to do.
     drop(import);
     let import = open();
-    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     assert!(import.groups().all(|group| group.stage() == ImportStage::Sealed));
     assert_eq!(held_jobs(&import, 10).unwrap().1, 0);
     let status = ShardQuery::Status {
@@ -414,7 +417,7 @@ fn an_account_is_never_where_it_did_not_arrive() {
     assert!(matches!(moved, MetaReply::AccountMove(_)), "{moved:?}");
 
     let import = DataDirImport::open(&import_folder(&store), &cluster.shards(), "").unwrap();
-    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     let meta = import.group(ShardId::META).unwrap();
     let query = MetaQuery::AccountById(a.id);
     let answer = meta.read(|view| answer_query(view, 0, &query)).unwrap();
@@ -435,7 +438,7 @@ fn gaps_in_a_backup_are_errors() {
     last.index += 1;
     let folder = import_folder(&dir.path().join("store"));
     let import = DataDirImport::open(&folder, &cluster.shards(), "").unwrap();
-    let error = import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap_err();
+    let error = import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap_err();
     assert!(error.to_string().contains("gap"), "{error}");
 }
 
@@ -506,7 +509,7 @@ fn a_repository_gives_back_what_the_servers_wrote() {
     let store = dir.path().join("store");
     let folder = import_folder(&store);
     let import = DataDirImport::open(&folder, &source.shards(), &source.plan()).unwrap();
-    import_cluster(&import, &source, &|_| {}, &|| Ok(())).unwrap();
+    import_cluster(&import, &source, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     import.finish(&store).unwrap();
 
     let error = open(Some(Timestamp(1))).err().unwrap().to_string();

@@ -56,7 +56,7 @@ pub use limits::{
     ConnectionCounts, ConnectionLimiter, ConnectionLimits, ConnectionPermit, ConnectionRefusal,
     ConnectionTotals, ProcessReachability, UserSessionLimiter, UserSessionPermit, client_prefix_of,
 };
-pub use listener::{BindAddress, InheritedSockets, Listener, remove_stale_socket};
+pub use listener::{BindAddress, InheritedSockets, Listener, SpareListener, remove_stale_socket};
 pub use mailrook_supervisor::{ShutdownSignal, ShutdownTrigger};
 pub use network::{IpNetwork, IpNetworkError, is_internet_address, is_public_address};
 pub use not_ready::refuse_until_ready;

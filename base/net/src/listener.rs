@@ -5,11 +5,12 @@ use std::{
     net::SocketAddr,
     os::unix::fs::{FileTypeExt, PermissionsExt},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use listenfd::ListenFd;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::{PeerAddress, Stream, stream::limit_silence};
@@ -52,8 +53,15 @@ enum ListenerSocket {
     /// The socket file is removed when the listener is dropped, unless systemd owns it.
     Unix {
         listener: UnixListener,
-        _file: Option<UnixPath>,
+        file: Option<Arc<UnixPath>>,
     },
+}
+
+/// Second descriptor of a listening socket, which keeps it open without a runtime.
+#[derive(Debug)]
+pub struct SpareListener {
+    socket: Socket,
+    file: Option<Arc<UnixPath>>,
 }
 
 /// File of a unix socket, removed with its listener.
@@ -83,7 +91,7 @@ impl Listener {
                 let listener = UnixListener::bind(path)?;
                 let file = UnixPath(path.clone());
                 fs::set_permissions(&file.0, fs::Permissions::from_mode(*mode))?;
-                Ok(Listener(ListenerSocket::Unix { listener, _file: Some(file) }))
+                Ok(Listener(ListenerSocket::Unix { listener, file: Some(Arc::new(file)) }))
             }
         }
     }
@@ -94,6 +102,15 @@ impl Listener {
             ListenerSocket::Tcp(tcp) => tcp.local_addr().ok(),
             ListenerSocket::Unix { .. } => None,
         }
+    }
+
+    /// Duplicates the socket.
+    pub fn spare(&self) -> io::Result<SpareListener> {
+        let (socket, file) = match &self.0 {
+            ListenerSocket::Tcp(listener) => (SockRef::from(listener), None),
+            ListenerSocket::Unix { listener, file } => (SockRef::from(listener), file.clone()),
+        };
+        Ok(SpareListener { socket: socket.try_clone()?, file })
     }
 
     /// Waits for the next connection. Cancel-safe.
@@ -112,6 +129,17 @@ impl Listener {
                 Ok((unix.into(), PeerAddress::Unix))
             }
         }
+    }
+}
+
+impl SpareListener {
+    /// Accepts connections again. Must be called within a Tokio runtime.
+    pub fn listen(self) -> io::Result<Listener> {
+        let SpareListener { socket, file } = self;
+        Ok(Listener(match socket.local_addr()?.is_unix() {
+            true => ListenerSocket::Unix { listener: UnixListener::from_std(socket.into())?, file },
+            false => ListenerSocket::Tcp(TcpListener::from_std(socket.into())?),
+        }))
     }
 }
 
@@ -204,7 +232,7 @@ fn take_fd(fds: &mut ListenFd, index: usize) -> io::Result<Option<Listener>> {
             };
             unix.set_nonblocking(true)?;
             let listener = UnixListener::from_std(unix)?;
-            Ok(Some(Listener(ListenerSocket::Unix { listener, _file: None })))
+            Ok(Some(Listener(ListenerSocket::Unix { listener, file: None })))
         }
     }
 }

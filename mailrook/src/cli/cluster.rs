@@ -44,20 +44,9 @@ pub enum ClusterCommand {
     #[command(
         after_help = "Examples:\n  mailrook cluster recover                         list the local replicas; \
          changes nothing\n  mailrook cluster recover --shards 3,5\n  mailrook cluster recover \
-         --all\n\nA last resort for shards that have permanently lost their quorum. THIS MAY LOSE \
-         MAIL: everything acknowledged after\nthe local replica's last entry is lost, and there \
-         is no way to list it.\n\n1. Stop the server on every machine that has replicas, \
-         including this one. Lost nodes must not restart during recovery.\n2. Run this command \
-         without arguments on each surviving machine. Choose the most up-to-date replica: highest \
-         term,\n   then highest entry. Recover each shard on one machine only.\n3. On that \
-         machine, run the command for the shards without a quorum. Start its server first, then \
-         the others. They\n   move their replicas of these shards to store/quarantine/ in the data \
-         directory and rebuild them.\n4. Run `mailrook node replace NAME` for each lost node, and \
-         add new nodes. With cluster.secret_file, just start\n   the lost nodes with empty data \
-         directories instead.\n\nThe server must be stopped. Start the recovered node first: two old \
-         nodes that restart without it still form a quorum\nof three, and would serve stale data \
-         until they reach it.\nNew UIDs and MODSEQs skip far ahead, so that values assigned in \
-         the lost entries are not reused."
+         --all\n\nThe manual step behind `mailrook recover`, which you should prefer. The server must be stopped. \
+         THIS MAY LOSE MAIL:\neverything acknowledged after the local replica's last entry. See \
+         docs/reference/manual-recovery.md."
     )]
     Recover(RecoverArguments),
 }

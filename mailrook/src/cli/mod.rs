@@ -99,6 +99,8 @@ pub enum Command {
     /// Restore mail from a backup
     #[command(subcommand)]
     Restore(mailrook_restore::RestoreCommand),
+    /// Recover from lost, reverted or damaged machines, or from the loss of the whole site
+    Recover(mailrook_restore::RecoverArguments),
     /// Import mail from a Maildir or from mbox files
     Import(mailrook_migrate_files::ImportArguments),
     /// Export an account to a Maildir, to mbox files or to an IMAP server
@@ -138,6 +140,7 @@ impl Command {
             Command::Running(_)
             | Command::Backup(_)
             | Command::Restore(_)
+            | Command::Recover(_)
             | Command::Import(_)
             | Command::Export(_)
             | Command::Message(_)
@@ -207,6 +210,9 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, CliError> {
         Command::Backup(command) => mailrook_restore::run_backup(command, &context),
         Command::Restore(command) => {
             mailrook_restore::run_restore(command, &context, cluster::prepare_data_dir)
+        }
+        Command::Recover(arguments) => {
+            mailrook_restore::run_recover(&arguments, &context, cluster::prepare_data_dir)
         }
         Command::Import(arguments) => mailrook_migrate_files::run_import(&arguments, &context),
         Command::Export(arguments) => mailrook_migrate_files::run_export(&arguments, &context),

@@ -5,14 +5,12 @@ use std::{
     io::{self, BufRead, Read},
 };
 
-use bytes::Bytes;
 use clap::Args;
 use mailrook_admin_cli::{shard_name, table};
 use mailrook_cluster::{QuorumRecovery, ReplicaReport};
 use mailrook_config::Config;
-use mailrook_control::{MemberList, QuorumRecoveredGroups};
-use mailrook_restore::RecoveryAdvice;
-use mailrook_store_api::{meta::MetaCommand, shard::ShardCommand};
+use mailrook_control::MemberList;
+use mailrook_restore::{RecoveryAdvice, recovery_files};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde_json::{Value, json};
 
@@ -20,10 +18,6 @@ use super::{CliError, Context, cluster::prepare};
 
 /// Sentence that the operator must type to confirm the recovery before anything is changed.
 const SENTENCE: &str = "yes, this may lose mail";
-
-/// Number of account and client IDs that a recovered meta group skips: more than could have been
-/// allocated in the hours that it may have lost.
-const IDS_SKIPPED: u64 = 1_000_000;
 
 /// Arguments of `mailrook cluster recover`.
 #[derive(Debug, Args)]
@@ -222,29 +216,18 @@ impl<'c> RecoverySession<'c> {
     }
 
     fn bring_back(self, shards: &[ShardId], config: &Config) -> Result<(), CliError> {
-        // Record the recovery first: a recovered group without this record would accept stale
-        // replicas as members.
-        let noted = QuorumRecoveredGroups::open(&config.cluster_dir()).map_err(refused)?;
-        noted.add(shards).map_err(refused)?;
-        for shard in shards {
-            // The lost entries may have assigned IDs to messages, accounts and clients that are
-            // still in use elsewhere.
-            let first = match *shard {
-                ShardId::META => MetaCommand::SkipIds { by: IDS_SKIPPED }.encode(),
-                _ => ShardCommand::SkipNumbers.encode(),
-            };
-            let first = Some(Bytes::from(first));
-            self.recovery.recover(*shard, first).map_err(refused)?;
-        }
-        if self.book.is_old_copy() {
-            self.book.unmark_old_copy().map_err(refused)?;
-        }
+        let recovered = Vec::from_iter(self.copies.iter().filter(|of| shards.contains(&of.shard)));
+        let advice = RecoveryAdvice::find(&recovered, self.context);
+        let abandoned = advice.as_ref().map(|advice| advice.abandoned(&recovered));
+        let node = self.recovery.node_id();
+        self.recovery.close();
+        let files = recovery_files(config);
+        files
+            .recover_alone(node, &recovered, self.book.is_old_copy(), abandoned)
+            .map_err(refused)?;
         let (output, name) = (self.context.output, self.name);
         let start = self.context.start_command(config);
-        self.recovery.close();
         let numbers: Vec<u32> = shards.iter().map(|shard| shard.0).collect();
-        let recovered = self.copies.iter().filter(|of| shards.contains(&of.shard));
-        let advice = RecoveryAdvice::find(&Vec::from_iter(recovered), self.context);
         let next = if config.cluster.secret_file.is_some() {
             "Then start the lost nodes with empty data directories: they rejoin by the cluster \
              secret.\nOnly for a node that will not return: mailrook node replace NAME"

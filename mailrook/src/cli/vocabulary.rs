@@ -12,7 +12,8 @@ const RETIRED_OPTIONS: [&str; 6] =
     ["user", "before", "folder", "into-folder", "original-to", "output"];
 
 /// Commands in which `--from` and `--to` name a place, not a sender or recipient.
-const COMMANDS_WITH_PLACES: [&str; 5] = ["backup", "restore", "import", "export", "cluster"];
+const COMMANDS_WITH_PLACES: [&str; 6] =
+    ["backup", "restore", "recover", "import", "export", "cluster"];
 
 /// Command lines in a former spelling, each with its current spelling.
 const RESPELLINGS: &[&str] = &[

@@ -186,6 +186,7 @@ async fn start(
             keep_root: true,
             plant,
             levels,
+            restart: Default::default(),
         })
         .await
         {

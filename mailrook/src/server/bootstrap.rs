@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use mailrook_admin_server::{AdminEntryPoint, AdminListener, StartupHost, admin_router};
-use mailrook_config::Config;
 use mailrook_health::CrashRecord;
 use mailrook_net::{ShutdownSignal, TlsAcceptor};
 use mailrook_privileges::{self as privileges, UnixIdentity};
@@ -16,10 +15,11 @@ use mailrook_webmail::console_router;
 use tracing::{info, warn};
 
 use super::{
-    StartError,
+    StartError, StartOptions,
     accept::{self, MailPort},
     early_listeners::EarlyListeners,
     listen::{self, ListeningSocket},
+    recovery,
     startup_status::{ProbeTarget, StartupStatus},
 };
 use crate::tls;
@@ -40,16 +40,13 @@ pub(super) struct Bootstrap {
 
 impl Bootstrap {
     /// Binds all ports, and starts serving the admin API and the health probes.
-    pub fn start(
-        config: &Config,
-        keep_root: bool,
-        jobs: &mut Supervisor,
-    ) -> Result<Bootstrap, StartError> {
-        let PrivilegedResources { tls, sockets, admin_listener } =
-            open_and_drop_root(config, keep_root)?;
+    pub fn start(options: &StartOptions, jobs: &mut Supervisor) -> Result<Bootstrap, StartError> {
+        let config = &options.config;
+        let PrivilegedResources { tls, sockets, admin_listener } = open_and_drop_root(options)?;
         let (ports, listening) = accept::count_all(config, sockets);
         let (listeners, stop_requested) = EarlyListeners::new(config.hostname.clone(), listening);
-        let status = StartupStatus::new(Arc::clone(&listeners));
+        let status =
+            StartupStatus::new(Arc::clone(&listeners), recovery::agent(options, &listeners));
         let admin_entry = AdminEntryPoint::new(Arc::clone(&status) as Arc<dyn StartupHost>);
         let probe_target = ProbeTarget::new(Arc::clone(&status));
 
@@ -88,10 +85,18 @@ struct PrivilegedResources {
 }
 
 /// Reads the certificates, binds all ports, and drops root privileges.
-fn open_and_drop_root(config: &Config, keep_root: bool) -> Result<PrivilegedResources, StartError> {
-    let identity = if keep_root { None } else { UnixIdentity::find(config.user.as_deref())? };
-    let tls = tls::acceptor(config).map_err(|error| error.to_string())?;
-    let sockets = listen::bind_all(config, identity.as_ref())?;
+fn open_and_drop_root(options: &StartOptions) -> Result<PrivilegedResources, StartError> {
+    let StartOptions { config, keep_root, restart, .. } = options;
+    let identity = if *keep_root { None } else { UnixIdentity::find(config.user.as_deref())? };
+    let unkept = |error| format!("cannot keep the ports open for a restart: {error}");
+    let (tls, sockets) = match restart.resume().map_err(unkept)? {
+        Some(kept) => kept,
+        None => {
+            let tls = tls::acceptor(config).map_err(|error| error.to_string())?;
+            (tls, listen::bind_all(config, identity.as_ref())?)
+        }
+    };
+    restart.keep(tls.clone(), &sockets).map_err(unkept)?;
     let at_fault =
         |error| format!("cannot create the data directory {}: {error}", config.data_dir.display());
     privileges::make_data_dir(&config.data_dir, identity.as_ref()).map_err(at_fault)?;

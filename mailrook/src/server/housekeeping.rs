@@ -37,6 +37,9 @@ const UNDO_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// deleted.
 const RULE_EXPIRY_TICK: Duration = Duration::from_secs(10 * 60);
 
+/// Interval between checks whether the former replica count can return.
+const REPLICA_COUNT_TICK: Duration = Duration::from_secs(5);
+
 const ACCOUNT_REMOVAL: &str = "account-removal";
 
 /// Starts the housekeeping jobs.
@@ -75,6 +78,9 @@ pub(super) fn start(
         ScheduledMailboxes(client.clone()),
         |mailboxes| Box::pin(mailboxes.sweep()),
     );
+    jobs.spawn_periodic("staged-accounts", on_leader(EVERY), client.clone(), |client| {
+        Box::pin(mailrook_recovery_state::prune_staged(client))
+    });
     jobs.spawn_periodic("rule-expiry", on_leader(RULE_EXPIRY_TICK), admin.clone(), |admin| {
         admin.remove_expired_rules()
     });
@@ -150,6 +156,12 @@ pub(super) fn start(
         },
     );
     if (running.store.read().as_ref()).is_some_and(|store| store.cluster.is_some()) {
+        jobs.spawn_periodic(
+            "replica-count",
+            on_leader(REPLICA_COUNT_TICK),
+            admin.clone(),
+            |admin| Box::pin(admin.restore_replica_count()),
+        );
         jobs.spawn_stateful(
             "auto-rebalance",
             on_leader(AUTO_REBALANCE_TICK),

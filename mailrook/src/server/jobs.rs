@@ -35,6 +35,8 @@ pub(super) fn start(
     health::start_monitoring(jobs, running, services.store.local());
     start_store_jobs(jobs, running, services);
     formation::start_jobs(jobs, &services.store, &running.scrub, services.recorder.audit_log());
+    let context = (Arc::clone(&services.store.recovery), client.clone());
+    jobs.spawn("recovery", context, |(agent, client)| Box::pin(agent.follow_up(client)));
     start_tls_jobs(jobs, running);
     jobs.spawn("file-watch", Arc::clone(running), |running| Box::pin(file_watch::run(running)));
     let context = (Arc::clone(running), Arc::clone(&services.directory));

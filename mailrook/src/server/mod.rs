@@ -34,8 +34,10 @@ mod oauth_health;
 mod outgoing;
 mod peer_requests;
 mod readiness;
+mod recovery;
 mod reload;
 mod reports;
+mod restart;
 mod rolling_update;
 mod rspamd_training;
 mod running_server;
@@ -79,6 +81,7 @@ use crate::logging::LogHandle;
 pub use formation::node_setup;
 pub use listen::CONSOLE;
 pub use oauth::sign_on_client;
+pub use restart::Restart;
 pub use running_server::RunningServer;
 pub use start_error::StartError;
 
@@ -99,6 +102,8 @@ pub struct StartOptions {
     pub plant: Option<FaultInjection>,
     /// Feature levels that this version supports, or pretends to support.
     pub levels: FeatureLevels,
+    /// What earlier runs in this process have left.
+    pub restart: Arc<Restart>,
 }
 
 /// A running server.
@@ -113,6 +118,7 @@ pub struct Server {
     jobs: Supervisor,
     stop_requested: ShutdownSignal,
     crash_record: CrashRecord,
+    restart: Arc<Restart>,
 }
 
 impl Server {
@@ -124,7 +130,7 @@ impl Server {
         mailrook_sizing::install_budget(options.config.memory.budget_bytes());
         let (close, shutdown) = ShutdownTrigger::new();
         let mut jobs = Supervisor::new(shutdown);
-        let bootstrap = Bootstrap::start(&options.config, options.keep_root, &mut jobs)?;
+        let bootstrap = Bootstrap::start(&options, &mut jobs)?;
         let Some(services) = open_services(&mut options, &bootstrap).await? else {
             close.shut_down();
             // The caller of `stop` learns that it is done.
@@ -143,6 +149,7 @@ impl Server {
         close: ShutdownTrigger,
         mut jobs: Supervisor,
     ) -> Result<Server, String> {
+        let restart = Arc::clone(&options.restart);
         let running =
             assembly::running_server(options, &bootstrap, &services, close, &mut jobs).await?;
         let admin = assembly::admin_handler(&running, &services);
@@ -168,6 +175,7 @@ impl Server {
             recorder: services.recorder,
             jobs,
             stop_requested: bootstrap.stop_requested,
+            restart,
             crash_record: bootstrap.crash_record,
         })
     }
@@ -200,7 +208,8 @@ impl Server {
 
     /// Stops the server: refuses new connections, ends the sessions, and closes the store.
     pub async fn stop(self) {
-        let Server { running, admin, outgoing, recorder, jobs, crash_record, .. } = self;
+        let Server { running, admin, outgoing, recorder, jobs, crash_record, restart, .. } = self;
+        restart.release_unless_requested();
         // First, because a kill during a slow shutdown is no crash. A hung disk must not delay the
         // transfer of leaderships.
         let stop_recorded = tokio::task::spawn_blocking(|| crash_record.record_stop());

@@ -565,7 +565,8 @@ impl ServerHost for RunningServer {
     }
 
     fn folder_restore(&self) -> Option<Arc<dyn mailrook_admin_host::FolderRestoreHost>> {
-        let restorer = mailrook_restore::FolderRestorer::new(&self.config.read())?;
+        let own = self.backups.own_repository();
+        let restorer = mailrook_restore::FolderRestorer::new(&self.config.read(), own)?;
         Some(Arc::new(restorer))
     }
 

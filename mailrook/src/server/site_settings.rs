@@ -112,7 +112,9 @@ impl RunningServer {
     async fn apply_stored_settings(&self) -> Result<AppliedSettings, StoreError> {
         let _in_order = self.settings.following.lock().await;
         let stored = StoredSettings::read(&self.open_store()?.looking).await?;
-        Ok(self.reload_site_settings(stored))
+        let applied = self.reload_site_settings(stored);
+        self.backups.begin_site_check().await;
+        Ok(applied)
     }
 
     fn open_store(&self) -> Result<LocalNode, StoreError> {

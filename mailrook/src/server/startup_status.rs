@@ -7,6 +7,7 @@ use mailrook_admin_api::{ServerHealth, ServerStatus};
 use mailrook_admin_cluster::ClusterPeers;
 use mailrook_cluster::Node;
 use mailrook_metrics::MetricsPage;
+use mailrook_recovery::RecoveryAgent;
 use mailrook_web::{HealthSource, Readiness};
 use parking_lot::Mutex;
 
@@ -19,6 +20,8 @@ pub const OPENING: &str = "opening the store";
 pub struct StartupStatus {
     listeners: Arc<EarlyListeners>,
     known: Mutex<StartupProgress>,
+    /// Agent of `mailrook recover`, which must answer while the store waits for a quorum.
+    pub recovery: Arc<RecoveryAgent>,
 }
 
 /// Components of a starting server that are already available.
@@ -30,10 +33,10 @@ struct StartupProgress {
 
 impl StartupStatus {
     /// Creates the status of a server that has bound its ports.
-    pub fn new(listeners: Arc<EarlyListeners>) -> Arc<StartupStatus> {
+    pub fn new(listeners: Arc<EarlyListeners>, recovery: Arc<RecoveryAgent>) -> Arc<StartupStatus> {
         let known =
             StartupProgress { waits_for: OPENING.to_owned(), peers: None, node: Weak::new() };
-        Arc::new(StartupStatus { listeners, known: Mutex::new(known) })
+        Arc::new(StartupStatus { listeners, known: Mutex::new(known), recovery })
     }
 
     /// Sets the reason why the server is not ready yet.
@@ -59,6 +62,7 @@ impl mailrook_admin_server::StartupHost for StartupStatus {
         let mut status = (self.listeners).status(vec![known.waits_for.clone()], node.as_ref());
         status.cluster_unreached =
             (known.peers.as_ref()).map(|peers| peers.look(known.waits_for.clone(), node.as_ref()));
+        status.reported_problems = super::recovery::problems(&self.recovery);
         status
     }
 
@@ -75,6 +79,10 @@ impl mailrook_admin_server::StartupHost for StartupStatus {
 
     fn stop(&self) {
         self.listeners.stop();
+    }
+
+    fn recover<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Vec<u8>> {
+        self.recovery.answer(None, request).boxed()
     }
 }
 

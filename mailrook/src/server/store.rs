@@ -25,6 +25,7 @@ use mailrook_control::{
 use mailrook_formation::FormationService;
 use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
+use mailrook_recovery::RecoveryAgent;
 use mailrook_site_settings::StoredSettings;
 use mailrook_store_api::{
     AccountDirectory as _, DirectoryCalls as _, StoreError,
@@ -43,7 +44,7 @@ use super::{
     StartOptions,
     cluster_links::ClusterLinks,
     formation::{converge, node_setup},
-    random,
+    random, recovery,
     startup_status::{OPENING, StartupStatus},
     word_index::NodeWordIndex,
 };
@@ -83,6 +84,8 @@ pub struct StoreServices {
     pub network: Arc<dyn ClusterNetwork>,
     /// Services for other nodes; `None` on a standalone server.
     pub cluster: Option<ClusterServices>,
+    /// Agent of `mailrook recover`.
+    pub recovery: Arc<RecoveryAgent>,
     /// Highest feature level that this node supports.
     level_max: u32,
 }
@@ -158,7 +161,9 @@ impl StoreServices {
         // Keep the store private even if the data directory was created with a different mode.
         make_data_dir(&dir, None).map_err(at_fault)?;
         let place = NodeOpenOptions { config, dir: &dir, plant, levels, leader_backoff, starting };
+        recovery::apply(&starting.recovery).await?;
         let (links, node) = place.open().await?;
+        recovery::attach(&starting.recovery, config, links.as_ref(), Some(&node)).await?;
         if let Err(why) = check_copies(config, &node) {
             node.shutdown().await;
             return Err(why);
@@ -191,6 +196,7 @@ impl StoreServices {
             client,
             looking,
             network,
+            recovery: Arc::clone(&starting.recovery),
             level_max: levels.highest,
         };
         store.size_memory_pool(config);
@@ -408,6 +414,7 @@ fn is_founder(links: &ClusterLinks, node: &Node) -> bool {
 /// Stores the safe values in a new directory, except those that the node sets itself, and turns
 /// automatic rebalancing on. A throwaway server keeps the defaults: its mail comes from this machine.
 async fn found_site(options: &StartOptions, client: &StoreClient) -> Result<(), StoreError> {
+    mailrook_recovery_state::SiteState::found(client).await?;
     if options.keep_root || options.levels.highest < Feature::SiteSettings.level() {
         return Ok(());
     }
@@ -493,6 +500,7 @@ impl NodeOpenOptions<'_> {
             "{}; waiting for the other nodes to drop this node's replicas, which are then rebuilt",
             damaged.cause()
         ));
+        recovery::attach(&self.starting.recovery, self.config, Some(&links), None).await?;
         stand_by(links, damaged).await?;
         self.starting.waits_for(OPENING);
         let links = self.open_links().await?;
@@ -503,6 +511,8 @@ impl NodeOpenOptions<'_> {
     async fn open_links(&self) -> Result<ClusterLinks, String> {
         let links = ClusterLinks::open(self.config, self.dir, self.levels).await?;
         self.starting.set_peers(Arc::clone(&links.peers));
+        self.starting.recovery.refuse_lost(&links.member_list);
+        links.tls.set_recovery_handler(Arc::clone(&self.starting.recovery) as _);
         Ok(links)
     }
 

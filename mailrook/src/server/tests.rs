@@ -65,6 +65,7 @@ async fn crash_a_job(folder: &Path) {
         keep_root: true,
         plant: None,
         levels: FEATURE_LEVELS,
+        restart: Default::default(),
     };
     let mut server = Server::start(options).await.unwrap();
 

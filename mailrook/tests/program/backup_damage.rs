@@ -6,7 +6,6 @@ use std::{
     collections::BTreeSet,
     env, fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
 use chrono::Utc;
@@ -17,6 +16,7 @@ use crate::{
     backup_kills::{Client, PASSWORD, wait_for_archive},
     by_hand::{Machines, Node, TIMEOUT},
     harness::files_below,
+    vm_snapshots::copy,
 };
 
 const USERS: [&str; 4] = ["a@example.test", "b@example.test", "c@example.test", "d@example.test"];
@@ -165,15 +165,6 @@ impl Site {
         fs::remove_dir_all(data).unwrap();
         incomplete
     }
-}
-
-/// Replaces a folder by a copy of another, with the owners and times of its files.
-fn copy(from: &Path, to: &Path) {
-    if to.exists() {
-        fs::remove_dir_all(to).unwrap();
-    }
-    let copied = Command::new("cp").arg("-a").args([from, to]).status();
-    assert!(copied.unwrap().success());
 }
 
 /// True for a log file whose last entry is in another file, too: a snapshot and the archive may both store it.

@@ -174,18 +174,18 @@ fn files(folder: &Path, prefix: &str) -> BTreeSet<(String, SystemTime)> {
     named.collect()
 }
 
-/// Kills a command once `is_due`, unless it has ended before.
-fn kill_when(mut command: Child, mut is_due: impl FnMut() -> bool) {
+/// Kills a command once `is_due`, unless it has ended before. Returns true if it was killed.
+pub fn kill_when(mut command: Child, mut is_due: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
     while !is_due() {
         if command.try_wait().unwrap().is_some() {
-            return;
+            return false;
         }
         assert!(begun.elapsed() < STEP_MAX);
         thread::sleep(Duration::from_millis(1));
     }
     let _ = command.kill();
-    command.wait().unwrap();
+    command.wait().unwrap().code().is_none()
 }
 
 /// Node that has backups in hand.

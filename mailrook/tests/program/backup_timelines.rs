@@ -7,11 +7,10 @@ mod settings;
 use std::{collections::BTreeSet, env, fs, ops::Range};
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use mailrook_test_wait::wait_until;
 
 use crate::{
     backup_kills::{Client, PASSWORD},
-    by_hand::{Machines, Node, TIMEOUT},
+    by_hand::{Machines, Node, name},
 };
 
 const USERS: [&str; 2] = ["a@example.test", "b@example.test"];
@@ -31,10 +30,6 @@ struct Site {
     unrestorable: Vec<Range<DateTime<Utc>>>,
     /// Rights and settings at some moments.
     settings: Vec<(DateTime<Utc>, String)>,
-}
-
-fn name(at: usize) -> String {
-    format!("n{}", at + 1)
 }
 
 impl Site {
@@ -70,18 +65,10 @@ impl Site {
         &self.machines.nodes[self.members[0]]
     }
 
-    fn retry(&self, arguments: &[&str]) {
-        wait_until(TIMEOUT, &arguments.join(" "), || match self.node().run(arguments) {
-            (0, ..) => Ok(()),
-            (_, printed, said) => Err(printed + &said),
-        })
-        .unwrap();
-    }
-
     /// Takes a snapshot of the current state. The first request may join one that is running.
     fn snapshot(&self) {
-        self.retry(&["backup", "create"]);
-        self.retry(&["backup", "create"]);
+        self.node().retry(&["backup", "create"]);
+        self.node().retry(&["backup", "create"]);
     }
 
     fn append(&mut self) {
@@ -121,16 +108,16 @@ impl Site {
     fn remove_node(&mut self) {
         let removed = self.members.remove(1);
         self.grow();
-        self.retry(&["node", "drain", &name(removed)]);
+        self.node().retry(&["node", "drain", &name(removed)]);
         self.until_replicated();
-        self.retry(&["node", "remove", &name(removed), "--yes"]);
+        self.node().retry(&["node", "remove", &name(removed), "--yes"]);
         self.machines.nodes[removed].kill();
     }
 
     /// Recovers all shards from a node that missed some mail, and follows the command's advice.
     fn recover(&mut self) {
         // Comparing the replicas waits for the survivor to catch up.
-        self.retry(&["cluster", "verify"]);
+        self.node().retry(&["cluster", "verify"]);
         let survivor = self.members.pop().unwrap();
         self.machines.nodes[survivor].stop();
         let kept = self.sent.len();
@@ -143,22 +130,26 @@ impl Site {
         let failed = Utc::now();
         let printed = self.node().done(&["cluster", "recover", "--all", "--yes-lose-mail"]);
         assert!(printed.contains("The backup holds newer mail"), "{printed}");
+        assert!(printed.contains("mailrook recover --key backup.key"), "{printed}");
         self.machines.nodes[survivor].serve();
         self.append();
         self.snapshot();
 
-        self.restore_lost(printed.rsplit_once("mailrook ").unwrap().1, kept, failed);
         for at in dead {
-            self.retry(&["node", "replace", &name(at), "--yes"]);
+            self.node().retry(&["node", "replace", &name(at), "--yes"]);
         }
+        self.restore_lost(kept, failed);
         self.grow();
         self.until_replicated();
     }
 
-    /// Runs the advised restore, which brings back the append that followed `kept` messages.
-    fn restore_lost(&mut self, advice: &str, kept: usize, failed: DateTime<Utc>) {
-        let advice = advice.replace("DOMAIN", "example.test").replace("backup.key", &self.key);
-        self.node().done(&Vec::from_iter(advice.split_whitespace()));
+    fn run_recover(&self) {
+        self.node().done(&["recover", "--key", &self.key, "--yes"]);
+    }
+
+    /// Brings back the append that followed `kept` messages.
+    fn restore_lost(&mut self, kept: usize, failed: DateTime<Utc>) {
+        self.run_recover();
         let lost = self.sent[kept..][..USERS.len()].iter();
         self.lost.extend(lost.map(|(subject, ..)| (subject.clone(), failed, Utc::now())));
     }

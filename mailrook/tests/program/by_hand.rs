@@ -20,6 +20,11 @@ pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// Services of a node, each on its own port; the first one is for other nodes.
 const PORTS: [&str; 7] = ["cluster", "smtp", "submission", "imap", "pop3", "managesieve", "http"];
 
+/// Name of the node with this index.
+pub fn name(at: usize) -> String {
+    format!("n{}", at + 1)
+}
+
 /// A node that is configured and started by commands.
 pub struct Node {
     config: PathBuf,
@@ -199,6 +204,25 @@ impl Node {
         printed
     }
 
+    /// Repeats a command until it succeeds.
+    pub fn retry(&self, arguments: &[&str]) {
+        wait_until(TIMEOUT, &arguments.join(" "), || match self.run(arguments) {
+            (0, ..) => Ok(()),
+            (_, printed, said) => Err(printed + &said),
+        })
+        .unwrap();
+    }
+
+    /// Waits until `status` contains `text`, wherever its lines are broken.
+    pub fn until_status(&self, text: &str) {
+        wait_until(TIMEOUT, text, || {
+            let (_, printed, said) = self.run(&["status"]);
+            let line = Vec::from_iter(printed.split_whitespace()).join(" ");
+            line.contains(text).then_some(()).ok_or(printed + &said)
+        })
+        .unwrap();
+    }
+
     /// Runs a command that must be refused; returns its error.
     pub fn refused(&self, arguments: &[&str]) -> String {
         let (code, printed, said) = self.run(arguments);
@@ -290,6 +314,11 @@ impl Machines {
         let token = self.nodes[member].token();
         self.nodes[at].done(&["node", "join", &token]);
         self.nodes[at].serve();
+    }
+
+    /// Kills these nodes.
+    pub fn kill(&mut self, nodes: &[usize]) {
+        nodes.iter().for_each(|at| self.nodes[*at].kill());
     }
 
     /// Data directory of a node.

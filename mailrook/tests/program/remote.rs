@@ -83,6 +83,7 @@ fn remote_commands_never_fall_back_to_the_local_server() {
         ("config check", local),
         ("cluster init", local),
         ("cluster recover", local),
+        ("recover", local),
         ("node join -", local),
         ("restore cluster --from backup --key key", local),
         ("vip check", local),

@@ -299,9 +299,10 @@ fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     machines.nodes[0].kill();
     let said = restore(&machines.nodes[1], &["cluster"]);
     assert!(said.contains("mailrook serve"), "{said}");
-    assert!(said.contains("change backup.to"), "{said}");
-    let again = machines.nodes[1].refused(&[&["restore", "cluster"], &from[..]].concat());
-    assert!(again.contains("already contains a mail store"), "{again}");
+    let again = restore(&machines.nodes[1], &["cluster"]);
+    assert!(again.contains("already restored"), "{again}");
+    let other = machines.nodes[0].refused(&[&["restore", "cluster"], &from[..]].concat());
+    assert!(other.contains("already contains a mail store"), "{other}");
     machines.nodes[1].serve();
     let second = &machines.nodes[1];
     second.until_ready();

@@ -85,6 +85,26 @@ fn no_store_is_created_beside_a_restore() {
     }
 }
 
+#[test]
+#[ignore = "needs --long"]
+fn site_restored_in_parts_returns_to_its_replica_count() {
+    let mut machines = Machines::new(6);
+    let [backup, key] =
+        ["backup", "backup.key"].map(|name| machines.data(name).display().to_string());
+    machines.start(3);
+    machines.nodes[0].done(&["backup", "key", &key]);
+    machines.nodes[0].done(&["backup", "create", "--to", &backup, "--recipient", &key]);
+    machines.kill(&[0, 1, 2]);
+    for (node, part) in machines.nodes[3..].iter().zip(["1/2", "2/2"]) {
+        node.done(&["restore", "cluster", "--from", &backup, "--key", &key, "--part", part]);
+    }
+    machines.nodes[3].serve();
+    machines.join(4, 3);
+    machines.nodes[3].until_status("the 3 replicas that it had before");
+    machines.join(5, 3);
+    machines.nodes[3].until_copies(&["n4", "n5", "n6"]);
+}
+
 fn mount_small_disk(data_dir: &Path) {
     fs::create_dir(data_dir).unwrap();
     let script =

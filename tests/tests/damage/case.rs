@@ -13,9 +13,10 @@ use crate::site::{Site, ensure};
 pub const SHARD: u32 = 1;
 pub const OTHER_SHARD: u32 = 2;
 /// Words of the advice for lost messages.
-const RESTORE_ACCOUNT_ADVICE: &str = "restore their accounts";
+const LOST_MESSAGE_ADVICE: &str = "stay listed, run `mailrook recover --key backup.key`";
 /// Words of the advice for a lost table.
-const RESTORE_SITE_ADVICE: &str = "restore a backup";
+const LOST_TABLE_ADVICE: &str = "is intact, run `mailrook recover --key backup.key`";
+const RECOVER: &str = "recover --key backup.key --yes";
 const RETRYING_SESSIONS: usize = 3;
 /// Twice the number of flushes at which RocksDB starts a compaction.
 const RETRIES: usize = 8;
@@ -91,8 +92,8 @@ fn run_on(site: &mut Site, nodes: usize, damage: Damage, activity: Activity) -> 
             return delete_lost_message(site, uid);
         }
         let names = mail.mailboxes.iter().map(|name| message_name(uid, name));
-        await_advice(site, &names.collect::<Vec<_>>(), RESTORE_ACCOUNT_ADVICE);
-        site.run(&format!("restore account {OWNER} --key backup.key"))?;
+        await_advice(site, &names.collect::<Vec<_>>(), LOST_MESSAGE_ADVICE);
+        site.run(RECOVER)?;
     }
     // The shard that an account has left keeps the damaged body for over an hour.
     let has_left_damage = lost.is_some() && activity == Activity::Move;
@@ -124,14 +125,14 @@ fn check_lost_table(
         check_delivery(site, mail, &[NEIGHBOUR], "before");
     }
     site.until("a scrub", || site.run("cluster scrub"));
-    await_advice(site, &[format!("shard {SHARD}")], RESTORE_SITE_ADVICE);
+    await_advice(site, &[format!("shard {SHARD}")], LOST_TABLE_ADVICE);
     if activity == Activity::CatchUp {
         assert!(check_caught_up(site, SHARD).is_err(), "the damage was inherited");
     }
-    site.restore()?;
+    site.run(RECOVER)?;
     site.until("the restored mail", || mail.check_owner(site, 0, None));
     site.until("the restored deliveries", || mail.check_delivered(site, NEIGHBOUR));
-    activity.prepare(site)
+    Ok(())
 }
 
 /// Checks that the shard keeps accepting mail while it skips STOREs, each of which causes a flush.
@@ -149,7 +150,7 @@ fn retry_store_under_deliveries(site: &Site, mail: &mut Mail) -> io::Result<()> 
 /// Follows the advice for a message that no backup has.
 fn delete_lost_message(site: &Site, uid: u32) -> io::Result<()> {
     let name = [message_name(uid, "INBOX")];
-    await_advice(site, &name, "delete the messages");
+    await_advice(site, &name, "or delete them");
     let mut imap = login(site, 0, OWNER)?;
     imap.ok("SELECT INBOX")?;
     imap.ok(&format!("UID STORE {uid} +FLAGS (\\Deleted)"))?;

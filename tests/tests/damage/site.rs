@@ -1,5 +1,5 @@
 //! Servers on the loopback interface, with a backup. Unlike `mailrook dev`, they can form a cluster
-//! of one, grow and be restored; unlike `Cluster`, they need no root.
+//! of one, grow and be recovered; unlike `Cluster`, they need no root.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -38,7 +38,6 @@ pub struct Site {
     /// True if the nodes listen for each other from their next start.
     pub is_cluster: bool,
     servers: Vec<Child>,
-    repository: &'static str,
     recipient: String,
     started: Instant,
     ports: HeldPorts,
@@ -52,7 +51,6 @@ impl Site {
         let mut site = Self {
             is_cluster,
             servers: Vec::new(),
-            repository: "backup",
             recipient: String::new(),
             started: Instant::now(),
             ports: HeldPorts::take(NODES_MAX * PORTS_PER_NODE)?,
@@ -132,19 +130,6 @@ impl Site {
         }
         self.servers.clear();
         Ok(())
-    }
-
-    /// Restores the site onto one node, as `docs/guides/operations/backup.md` describes.
-    pub fn restore(&mut self) -> io::Result<()> {
-        let nodes = self.nodes();
-        self.stop()?;
-        for node in 0..nodes {
-            let data = self.path(&format!("n{node}"));
-            fs::rename(&data, data.with_extension("damaged"))?;
-        }
-        self.run("restore cluster --key backup.key")?;
-        self.repository = "new-backup";
-        self.serve(1)
     }
 
     /// Runs an admin command that must succeed; returns its output.
@@ -255,7 +240,7 @@ impl Site {
              [cluster]\nname = \"n{node}\"\nlisten = [{cluster}]\n",
             data = self.path(&format!("n{node}")),
             dns = self.dns.address()?,
-            repository = self.path(self.repository),
+            repository = self.path("backup"),
             recipient = self.recipient,
         );
         fs::write(self.path(&format!("n{node}.toml")), text)

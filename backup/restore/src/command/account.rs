@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     account::AccountRestore, account_state::DirectoryState, admin_connection::AdminConnection,
-    live_directory::LiveDirectory, losses::Losses, recreated::Recreated,
+    lease::RestoreLease, live_directory::LiveDirectory, losses::Losses, recreated::Recreated,
 };
 
 /// Arguments of `mailrook restore account`.
@@ -47,6 +47,10 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
     let started = Timestamp::now();
     let (source, selection) = arguments.selection.open(&arguments.source, context)?;
     let server = &AdminConnection::new(context.client()?.clone());
+    let lease = match arguments.dry_run {
+        true => None,
+        false => RestoreLease::acquire(server, &|text| context.output.warn(text))?,
+    };
     let terminal = Terminal::new(&source, context);
     let result = DirectoryState::salvage(&source, |directory| {
         let mut losses = Losses::default();
@@ -61,7 +65,7 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
             server,
             recreated: &Recreated::new(server),
             observer: &terminal,
-            monitor: None,
+            monitor: lease.as_ref().map(RestoreLease::monitor),
         };
         let (record, report) =
             restore.restore_address(&arguments.address, arguments.into.as_ref())?;

@@ -20,6 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// running server archives to this repository.
 pub(super) fn wait_for_archive(source: &SourceArguments, until: Timestamp, context: &Context) {
     let (progress, started) = (Progress::new(context), Instant::now());
+    let site = source.target(context).ok();
     loop {
         // Durations are compared, because a remote server has another clock.
         let age = Timestamp::now().saturating_since(until);
@@ -27,10 +28,8 @@ pub(super) fn wait_for_archive(source: &SourceArguments, until: Timestamp, conte
         let Some(backup) = status.and_then(|status| status.backup) else {
             return;
         };
-        let is_other = |from: &str| from.trim_end_matches('/') != backup.to.trim_end_matches('/');
-        let lag = backup.lag_seconds;
-        if source.from.as_deref().is_some_and(is_other) || lag.is_none_or(|lag| lag < age.as_secs())
-        {
+        let is_other = site.as_ref().is_some_and(|site| !site.is_at(&backup.to));
+        if is_other || backup.lag_seconds.is_none_or(|lag| lag < age.as_secs()) {
             return;
         }
         if started.elapsed() > TIMEOUT {

@@ -9,11 +9,13 @@ use std::{
     path::PathBuf,
 };
 
-use chrono::{DateTime, SecondsFormat};
+use chrono::{DateTime, Local, SecondsFormat};
 use clap::{Args, Subcommand};
-use mailrook_admin_api::S3Access;
+use mailrook_admin_api::{AdminRequest, S3Access};
 use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, shard_name, table};
-use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary};
+use mailrook_backup::{
+    BackupCatalog, BackupTarget, Identity, Site, SnapshotSummary, find_site, sites,
+};
 use mailrook_backup_service::{SettingsError, configured_access};
 use mailrook_config::BackupConfig;
 use mailrook_privileges::sync_directory_entry;
@@ -25,7 +27,7 @@ use super::{
     browse::{self, BrowseArguments},
     verify::{self, VerifyArguments},
 };
-use crate::point_in_time;
+use crate::{admin_connection::AdminConnection, merge, point_in_time};
 
 /// Subcommands of `mailrook backup`.
 #[derive(Debug, Subcommand)]
@@ -67,8 +69,8 @@ pub enum BackupCommand {
     Browse(BrowseArguments),
     /// End the warning about a rollback, and let the mail that it lost expire
     #[command(
-        after_help = "Example:\n  mailrook backup dismiss-rollback\n\nRestore the lost mail first, as \
-         `mailrook status` shows. Needs write access to the repository."
+        after_help = "Example:\n  mailrook backup dismiss-rollback\n\nTo keep that mail, run `mailrook \
+         recover --key backup.key` instead. Needs write access to the repository."
     )]
     DismissRollback(RepositoryArguments),
 }
@@ -94,8 +96,25 @@ pub fn run_backup(command: BackupCommand, context: &Context) -> Result<(), CliEr
 }
 
 fn dismiss_rollback(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliError> {
-    let repository = open(arguments.from.as_deref(), context)?;
-    let count = repository.dismiss_rollbacks().map_err(refused)?;
+    let (from, mut ends) = (arguments.from.as_deref(), BTreeSet::new());
+    let is_own = |from: &str| context.config().is_ok_and(|own| is_inside(from, &own.backup));
+    // First, because the server defers unknown recipients even if the repository is gone.
+    if context.is_remote() || from.is_none_or(is_own) {
+        match merge::forget_all(&AdminConnection::new(context.client()?.clone())) {
+            Ok(recorded) => ends.extend(recorded),
+            Err(error) => context.output.warn(&format!(
+                "the server may still wait for `mailrook recover`; repeat this when it runs: {error}"
+            )),
+        }
+    }
+    let repository = open(from, context).inspect_err(|_| {
+        if !ends.is_empty() {
+            context.output.warn("the server has dismissed the rollback, but the backup has not");
+        }
+    })?;
+    ends.extend(repository.abandoned_ends().map_err(refused)?);
+    repository.dismiss_rollbacks().map_err(refused)?;
+    let count = ends.len();
     let text = match count {
         0 => "There is no rollback to dismiss.",
         _ => "The abandoned history now expires like any backup. The warning ends within a minute.",
@@ -150,8 +169,45 @@ pub(super) fn open(from: Option<&str>, context: &Context) -> Result<BackupCatalo
     BackupCatalog::open(&target(from, context)?).map_err(refused)
 }
 
-/// Resolves the repository location, which defaults to the configured one.
+/// Finds the repository of the site that `from` names, or else of the running server's site, or else
+/// of the newest site with a snapshot.
 pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarget, CliError> {
+    target_at(from, None, context)
+}
+
+/// Like [`target`], but prefers a site whose backups cover `at`, a time or a backup's name.
+pub(super) fn target_at(
+    from: Option<&str>,
+    at: Option<&str>,
+    context: &Context,
+) -> Result<BackupTarget, CliError> {
+    let time = at.and_then(|at| admin_cli::point_in_time::parse_time(at, &Local::now()).ok());
+    let covers = |snapshot: &SnapshotSummary| match time {
+        Some(time) => snapshot.recovery_point_ms() <= time.0,
+        None => at.is_none_or(|name| snapshot.id.to_string() == name.trim()),
+    };
+    let own = || {
+        let backup = context.send(AdminRequest::status()).ok()?.backup?;
+        backup.last.is_some().then_some(backup.to)
+    };
+    find_site(&repository(from, context)?, own, covers).map_err(refused)
+}
+
+/// Describes the sites beside the one in the repository `chosen`; `None` if there are none.
+pub(super) fn other_sites(chosen: &BackupTarget) -> Option<String> {
+    let location = chosen.split_site().0;
+    let mut others = sites(&location).ok()?;
+    others.retain(|site| site.target != *chosen);
+    let row = |site: &Site| Some(vec![Timestamp(site.last_ms?).rfc3339(), site.path.clone()]);
+    let rows = Vec::from_iter(others.iter().filter_map(row));
+    (!rows.is_empty()).then(|| {
+        let others = table(&["END", "--from"], &rows, "");
+        format!("This is the site in {chosen}. {location} also holds:\n{others}")
+    })
+}
+
+/// Parses the backup location, which defaults to the configured one. It may hold several sites.
+pub(super) fn repository(from: Option<&str>, context: &Context) -> Result<BackupTarget, CliError> {
     let (to, s3) = match from {
         Some(from) => {
             // Use the S3 settings from the configuration if there is one, otherwise the standard
@@ -188,10 +244,16 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
 /// `AWS_REGION` overrides the default region, as in `backup create --to`.
 fn access_to(place: &str, config: &BackupConfig) -> Result<S3Access, SettingsError> {
     let mut access = configured_access(config)?;
-    if !is_configured(place, config) && config.s3_region == BackupConfig::DEFAULT_S3_REGION {
+    if !is_inside(place, config) && config.s3_region == BackupConfig::DEFAULT_S3_REGION {
         access.region = None;
     }
     Ok(access)
+}
+
+/// True if `place` is the configured location, or a site in it.
+fn is_inside(place: &str, config: &BackupConfig) -> bool {
+    let location = place.parse::<BackupTarget>().map(|place| place.split_site().0.to_string());
+    is_configured(place, config) || location.is_ok_and(|of| is_configured(&of, config))
 }
 
 /// True if `place` is the configured repository.
@@ -201,7 +263,8 @@ pub(super) fn is_configured(place: &str, config: &BackupConfig) -> bool {
 }
 
 fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliError> {
-    let repository = open(arguments.from.as_deref(), context)?;
+    let site = target(arguments.from.as_deref(), context)?;
+    let repository = BackupCatalog::open(&site).map_err(refused)?;
     let mut snapshots = repository.snapshots().map_err(refused)?;
     snapshots.sort_by_key(|snapshot| snapshot.time_ms);
     let sum = |snapshot: &SnapshotSummary| -> u64 {
@@ -238,10 +301,11 @@ fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliErr
         if !abandoned.is_empty() {
             let row = |(shard, end): &(ShardId, String)| vec![end.clone(), shard_name(*shard)];
             let rows: Vec<_> = abandoned.iter().map(row).collect();
-            text += "\nTimelines abandoned by `cluster recover` or a rollback. To restore the lost mail,\n\
+            text += "\nTimelines abandoned by a recovery or a rollback. To restore the lost mail,\n\
                      pass the latest END of its shards to --at:\n";
             text += &table(&["END", "SHARD"], &rows, "");
         }
+        text.extend(other_sites(&site).map(|others| format!("\n{others}")));
         text
     });
     Ok(())

@@ -1,26 +1,34 @@
 //! `mailrook restore cluster`: restores all mail and settings of a cluster on new machines.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
-use mailrook_backup::BackupReader;
+use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity, NextSite};
 use mailrook_cluster::{DataDirImport, Node, RestoredPart, import_folder};
 use mailrook_config::{Config, ConfigError, ConfigSource};
 use mailrook_control::NodeCredentialFiles;
+use mailrook_recovery_state::AbandonedHistory;
 use mailrook_site_settings::StoredSettings;
-use mailrook_store_api::meta::meta_query;
+use mailrook_store_api::meta::{SETTING_ABANDONED_HISTORIES, meta_query};
 use mailrook_types::{NodeRole, ShardId, Timestamp};
 use serde_json::json;
 
 use super::{
-    PrepareDataDir, SourceArguments, backup::refused, cluster_plan::ClusterPlan, progress::Progress,
+    PrepareDataDir, SourceArguments,
+    backup::{other_sites, refused, repository},
+    cluster_plan::ClusterPlan,
+    progress::Progress,
 };
 use crate::{
     account_state::{AccountState, DirectoryState},
-    cluster_import::{HeldJob, held_jobs, import_cluster, read_directory, records_hold_reasons},
+    cluster_import::{
+        DirectorySealing, HeldJob, Sealing, held_jobs, import_cluster, read_directory,
+        records_hold_reasons,
+    },
     cluster_part::ClusterPart,
     error::{RestoreError, failed},
+    point_in_time,
     repository::RepositorySource,
 };
 
@@ -30,6 +38,12 @@ const HELD_SHOWN: usize = 50;
 /// Marker file in the import directory, written when the import encounters damage. It contains a
 /// timestamp.
 const DAMAGE_MARKER: &str = "import-damaged";
+
+/// File in a restored store that describes the restore, if that lost nothing.
+const RECEIPT: &str = "restored-from";
+
+/// Time for which the same command counts as a repetition, rather than as a wish to start over.
+const REPEATED_WITHIN: Duration = Duration::from_secs(86_400);
 
 /// Arguments of `mailrook restore cluster`.
 #[derive(Debug, Args)]
@@ -60,11 +74,108 @@ pub(super) fn run(
     if !arguments.dry_run {
         prepare_data_dir(&config)?;
     }
-    check_new(&config)?;
-    let reader = BackupReader::open_with_scratch(&target, &identity, &config.data_dir);
-    let source = RepositorySource::read_by(reader.map_err(RestoreError::from)?, target_time)?;
-    let plan = ClusterPlan::new(&config, &source, arguments.part)?;
-    if arguments.dry_run {
+    if let Some(others) = other_sites(&target) {
+        context.output.warn(others.trim_end());
+    }
+    let request = ClusterRestore {
+        config: &config,
+        target: &target,
+        named_site: repository(arguments.source.from.as_deref(), context)?.split_site().1,
+        identity: &identity,
+        target_time,
+        part: arguments.part,
+        is_exclusive: false,
+    };
+    match arguments.dry_run {
+        true => request.preview(context),
+        false => {
+            let _alone = lock_data_dir(&config.data_dir, context)?;
+            request.run(context)
+        }
+    }
+}
+
+/// Restores the whole site in the repository `target`, as it last was, into a prepared and
+/// locked data directory.
+pub(super) fn restore_site(
+    context: &Context,
+    config: &Config,
+    target: &BackupTarget,
+    identity: &Identity,
+) -> Result<(), CliError> {
+    ClusterRestore {
+        config,
+        target,
+        named_site: None,
+        identity,
+        target_time: None,
+        part: None,
+        is_exclusive: true,
+    }
+    .run(context)
+}
+
+/// Makes later restores skip further than this one. A repository may be read-only.
+pub(super) fn reserve_site(site: &NextSite, context: &Context) {
+    if let Err(error) = site.reserve() {
+        context.output.warn(&format!(
+            "cannot record this restore in the backup: {error}. If you restore the same backup \
+             again after clients have used this site, have them discard their caches"
+        ));
+    }
+}
+
+/// Warns of the histories that the site in `target` had yet to merge. Its successor cannot.
+pub(super) fn warn_of_unmerged(
+    target: &BackupTarget,
+    source: &RepositorySource,
+    context: &Context,
+) {
+    let held = BackupCatalog::open(target).and_then(|catalog| catalog.abandoned_ends());
+    let mut ends = BTreeSet::from_iter(held.unwrap_or_default());
+    ends.retain(|end_ms| *end_ms < source.target_time().0);
+    let stored = DirectoryState::salvage(source, |directory| {
+        directory.read(meta_query::setting(SETTING_ABANDONED_HISTORIES.to_owned()))
+    });
+    let recorded = AbandonedHistory::from_stored(stored.ok().flatten().as_deref());
+    ends.extend(recorded.iter().map(|history| history.end_ms));
+    for end_ms in ends {
+        let (from, at) = (target.exact_path(), point_in_time::argument(Timestamp(end_ms)));
+        context.output.warn(&format!(
+            "this site had been rolled back, and still lacks the mail and changes that it lost up \
+             to {at}. Revoke again the passwords, tokens, roles, shares and other rights that were \
+             revoked then. For the mail, run this for each domain once the server runs: mailrook \
+             restore domain DOMAIN --key FILE --from {from} --at {at}"
+        ));
+    }
+}
+
+/// What to restore on this machine.
+struct ClusterRestore<'a> {
+    config: &'a Config,
+    target: &'a BackupTarget,
+    /// Number of the site, if `--from` names one.
+    named_site: Option<u32>,
+    identity: &'a Identity,
+    target_time: Option<Timestamp>,
+    part: Option<ClusterPart>,
+    /// True to yield to a restore that ends elsewhere in the meantime.
+    is_exclusive: bool,
+}
+
+impl ClusterRestore<'_> {
+    fn open(&self) -> Result<(RepositorySource, ClusterPlan), CliError> {
+        let config = self.config;
+        check_new(config)?;
+        let reader = BackupReader::open_with_scratch(self.target, self.identity, &config.data_dir);
+        let source =
+            RepositorySource::read_by(reader.map_err(RestoreError::from)?, self.target_time)?;
+        let plan = ClusterPlan::new(config, &source, self.part)?;
+        Ok((source, plan))
+    }
+
+    fn preview(&self, context: &Context) -> Result<(), CliError> {
+        let (source, plan) = self.open()?;
         source.warn_of_damage(context);
         source.check_recoverable()?;
         let bytes = plan.bytes;
@@ -75,16 +186,60 @@ pub(super) fn run(
                 "Without --dry-run, {} is restored into {} as it was {}: {shards} shards \
                  with at least {}.",
                 plan.subject().to_lowercase(),
-                config.data_dir.display(),
+                self.config.data_dir.display(),
                 source.target_time_text(),
                 human_bytes(bytes)
             )
         });
-        return Ok(());
+        Ok(())
     }
-    let result = restore(&config, &source, &plan, context);
-    source.warn_of_damage(context);
-    result
+
+    fn run(&self, context: &Context) -> Result<(), CliError> {
+        if self.is_repeated() {
+            context.output.print(&json!({ "restored": true, "repeated": true }), || {
+                format!(
+                    "This backup is already restored in {}, so nothing was changed. To start over, \
+                     stop the server and move that directory away.",
+                    self.config.data_dir.display()
+                )
+            });
+            return Ok(());
+        }
+        let (source, plan) = self.open()?;
+        let result = restore(self, &source, &plan, context);
+        source.warn_of_damage(context);
+        result
+    }
+
+    /// Content of the [`RECEIPT`]. It has only a named site, because the newest one changes.
+    fn receipt(&self) -> String {
+        let part = self.part.map(|part| (part.number, part.count));
+        json!([self.target.split_site().0.to_string(), self.named_site, self.target_time, part])
+            .to_string()
+    }
+
+    fn is_repeated(&self) -> bool {
+        let store = self.config.store_dir();
+        [RestoredPart::folder(&store), store].iter().any(|folder| {
+            let path = folder.join(RECEIPT);
+            let age = fs::metadata(&path).and_then(|about| about.modified());
+            age.is_ok_and(|time| time.elapsed().unwrap_or_default() < REPEATED_WITHIN)
+                && fs::read_to_string(&path).is_ok_and(|text| text == self.receipt())
+        })
+    }
+}
+
+/// Waits for any other restore or recovery in `data_dir`. The lock lasts until the file is closed.
+pub(super) fn lock_data_dir(data_dir: &Path, context: &Context) -> Result<fs::File, CliError> {
+    let failed = |error| refused(format!("cannot lock {}: {error}", data_dir.display()));
+    let file = fs::File::open(data_dir).map_err(failed)?;
+    if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+        context
+            .output
+            .warn("another restore or recovery is running on this machine; waiting for it");
+        file.lock().map_err(failed)?;
+    }
+    Ok(file)
 }
 
 /// Fails if this machine already has a mail store.
@@ -106,11 +261,12 @@ fn check_new(config: &Config) -> Result<(), CliError> {
 }
 
 fn restore(
-    config: &Config,
+    request: &ClusterRestore<'_>,
     source: &RepositorySource,
     plan: &ClusterPlan,
     context: &Context,
 ) -> Result<(), CliError> {
+    let config = request.config;
     let folder = import_folder(&config.store_dir());
     let store = match plan.is_joining() {
         true => RestoredPart::folder(&config.store_dir()),
@@ -120,9 +276,12 @@ fn restore(
     // The marker changes the plan, so that an interrupted import of a damaged backup starts over.
     let resumable = source.plan() + &fs::read_to_string(&marker).unwrap_or_default();
     let import = plan.open_import(config, source, &resumable, context)?;
+    let site = NextSite::after(request.target).map_err(refused)?;
+    let sealing = Sealing { skips: site.skips, directory: DirectorySealing::NewCluster };
     let progress = Progress::new(context);
+    let on_damage = || mark_damaged(&marker);
     let losses =
-        import_cluster(&import, source, &|text| progress.show(text), &|| mark_damaged(&marker))?;
+        import_cluster(&import, source, &|text| progress.show(text), &on_damage, &sealing)?;
     drop(progress);
     plan.check_unchanged(source)?;
     source.warn_if_short(context);
@@ -139,6 +298,18 @@ fn restore(
         NodeCredentialFiles::in_folder(config.cluster_dir())
             .create_with_new_ca(import.cluster_id(), import.node_id())
             .map_err(refused)?;
+    }
+    if request.is_exclusive && NextSite::after(request.target).map_err(refused)?.skips != site.skips
+    {
+        return Err(refused(
+            "another machine has just restored this site, and there must not be two: join this \
+             machine to that one. If that was a drill, run this command again",
+        ));
+    }
+    reserve_site(&site, context);
+    if losses.is_empty() {
+        // Without it, a repeated command is merely refused.
+        let _ = fs::write(folder.join(RECEIPT), request.receipt());
     }
     import.finish(&store).map_err(refused)?;
     // The marker usually does not exist, and the server ignores it.
@@ -164,11 +335,12 @@ fn restore(
             losses.text()
         )
     });
+    warn_of_unmerged(request.target, source, context);
     Ok(losses.check(restored, false)?)
 }
 
 /// Lists the files that the restored site settings name, each with its key.
-fn settings_files(import: &DataDirImport) -> Result<Vec<(String, String)>, CliError> {
+pub(super) fn settings_files(import: &DataDirImport) -> Result<Vec<(String, String)>, CliError> {
     let Some(meta) = import.group(ShardId::META) else {
         return Ok(Vec::new());
     };

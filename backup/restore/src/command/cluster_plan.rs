@@ -121,19 +121,15 @@ impl ClusterPlan {
         };
         let nodes = match self.part {
             Some(_) => {
-                "Each shard has ONE replica. Once all parts have joined, and the nodes have \
-                        room for three: mailrook cluster set --replicas 3\n"
+                "Each shard has ONE replica. The former number returns once all parts have joined, \
+                 and the nodes have room.\n"
             }
             None if config.cluster.listen.is_empty() => "",
             None => {
                 "Then add more nodes: mailrook node token. Nodes of the old cluster are refused.\n"
             }
         };
-        format!(
-            "{start}: {}\nIts backups need a new repository: change backup.to in the \
-             configuration, because the old repository belongs to the old cluster.\n{nodes}",
-            context.start_command(config)
-        )
+        format!("{start}: {}\n{nodes}", context.start_command(config))
     }
 
     /// Fails if there is clearly not enough disk space for the restore.

@@ -13,6 +13,7 @@ use crate::{
     account_state::DirectoryState,
     admin_connection::AdminConnection,
     domain::{restore_domain, warn_of_removed_accounts},
+    lease::RestoreLease,
     live_directory::LiveDirectory,
     losses::Losses,
     recreated::Recreated,
@@ -40,6 +41,10 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
     let source = arguments.source.open(context)?;
     let domain = &arguments.domain;
     let server = &AdminConnection::new(context.client()?.clone());
+    let lease = match arguments.dry_run {
+        true => None,
+        false => RestoreLease::acquire(server, &|text| context.output.warn(text))?,
+    };
     let terminal = Terminal::new(&source, context);
     let result = DirectoryState::salvage(&source, |directory| {
         let mut losses = Losses::default();
@@ -54,7 +59,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
             server,
             recreated: &Recreated::new(server),
             observer: &terminal,
-            monitor: None,
+            monitor: lease.as_ref().map(RestoreLease::monitor),
         };
         let result = restore_domain(&restore, domain, arguments.by_address, &mut losses);
         terminal.progress.clear();

@@ -10,7 +10,8 @@ mod cluster;
 mod cluster_plan;
 mod domain;
 mod mbox;
-mod progress;
+pub(crate) mod progress;
+mod recover;
 mod recovery_advice;
 mod selection;
 mod source;
@@ -21,7 +22,7 @@ mod verify;
 use std::{
     fs,
     io::{self, Read},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use clap::{Args, Subcommand};
@@ -34,6 +35,7 @@ use zeroize::Zeroizing;
 pub use self::backup::{BackupCommand, run_backup};
 #[cfg(test)]
 pub(crate) use self::cluster::held_text;
+pub use self::recover::{RecoverArguments, recovery_files, run_recover};
 pub use self::recovery_advice::RecoveryAdvice;
 use crate::{error::RestoreError, repository::RepositorySource};
 
@@ -143,7 +145,7 @@ impl SourceArguments {
     }
 
     fn target(&self, context: &Context) -> Result<BackupTarget, CliError> {
-        backup::target(self.from.as_deref(), context)
+        backup::target_at(self.from.as_deref(), self.at.as_deref(), context)
     }
 
     /// Reads the secret key.
@@ -156,17 +158,22 @@ impl SourceArguments {
                     .to_owned(),
             ));
         };
-        let mut text = Zeroizing::new(String::new());
-        let read = match path.to_str() {
-            Some("-") => io::stdin().take(KEY_FILE_BYTES_MAX).read_to_string(&mut text),
-            _ => fs::File::open(path)
-                .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text)),
-        };
-        read.map_err(|error| {
-            CliError::Refused(format!("cannot read the key in {}: {error}", path.display()))
-        })?;
-        Identity::parse(&text).map_err(|error| CliError::Refused(error.to_string()))
+        read_identity(path)
     }
+}
+
+/// Reads a secret key from a file, or from standard input for `-`.
+fn read_identity(path: &Path) -> Result<Identity, CliError> {
+    let mut text = Zeroizing::new(String::new());
+    let read = match path.to_str() {
+        Some("-") => io::stdin().take(KEY_FILE_BYTES_MAX).read_to_string(&mut text),
+        _ => fs::File::open(path)
+            .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text)),
+    };
+    read.map_err(|error| {
+        CliError::Refused(format!("cannot read the key in {}: {error}", path.display()))
+    })?;
+    Identity::parse(&text).map_err(|error| CliError::Refused(error.to_string()))
 }
 
 impl From<RestoreError> for CliError {

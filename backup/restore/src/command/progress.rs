@@ -8,18 +8,20 @@ use std::{
 
 use mailrook_admin_cli::Context;
 
+use crate::observer::RestoreObserver;
+
 /// Minimum interval between updates, unless a new phase starts.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Progress line on standard error, shown only on a terminal.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     is_shown: bool,
     shown: Cell<Option<Instant>>,
 }
 
 impl Progress {
     /// Creates a progress line for the output settings of `context`.
-    pub(super) fn new(context: &Context) -> Progress {
+    pub(crate) fn new(context: &Context) -> Progress {
         Progress {
             is_shown: !context.output.is_json() && io::stderr().is_terminal(),
             shown: Cell::new(None),
@@ -27,7 +29,7 @@ impl Progress {
     }
 
     /// Overwrites the progress line with new text.
-    pub(super) fn show(&self, text: &str) {
+    pub(crate) fn show(&self, text: &str) {
         let is_due = self.shown.get().is_none_or(|at| at.elapsed() >= INTERVAL);
         if self.is_shown && is_due {
             self.shown.set(Some(Instant::now()));
@@ -37,10 +39,16 @@ impl Progress {
     }
 
     /// Erases the line, to make room for other output.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if self.shown.take().is_some() {
             let _ = write!(io::stderr(), "\r\x1b[K");
         }
+    }
+}
+
+impl RestoreObserver for Progress {
+    fn progress(&self, text: &str) {
+        self.show(text);
     }
 }
 

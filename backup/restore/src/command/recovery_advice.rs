@@ -5,6 +5,7 @@ use std::{sync::mpsc, thread, time::Duration};
 use mailrook_admin_cli::{CliError, Context, shard_name};
 use mailrook_backup::BackupCatalog;
 use mailrook_cluster::ReplicaReport;
+use mailrook_recovery_state::{AbandonedHistory, ForkCandidate};
 use mailrook_types::{ShardId, Timestamp};
 use serde::Serialize;
 
@@ -54,10 +55,19 @@ impl RecoveryAdvice {
             ),
         };
         format!(
-            "\n\n{finding}.\nOnce the server is running, restore the missing mail and accounts of \
-             each domain:\n  mailrook restore domain DOMAIN --key backup.key --at {}",
-            self.restore_at
+            "\n\n{finding}.\nOnce the lost nodes are replaced, add them: mailrook recover --key backup.key"
         )
+    }
+
+    /// Returns the history that the recovery of `replicas` may abandon.
+    pub fn abandoned(&self, replicas: &[&ReplicaReport]) -> AbandonedHistory {
+        let may_lack =
+            |of: &&&ReplicaReport| self.error.is_some() || self.newer_shards.contains(&of.shard.0);
+        let fork = |of: &&ReplicaReport| {
+            (of.shard, vec![ForkCandidate { index: of.applied.index, time_ms: of.applied.time_ms }])
+        };
+        let forks = replicas.iter().filter(may_lack).map(fork).collect();
+        AbandonedHistory { end_ms: Timestamp::now().0, forks }
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{error::RestoreError, repository::RepositorySource};
 impl RepositorySource {
     /// Opens the backup using the local server's index cache, if there is a local
     /// server.
-    pub(super) fn open_beside_server(
+    pub(crate) fn open_beside_server(
         target: &BackupTarget,
         identity: &Identity,
         until: Option<Timestamp>,

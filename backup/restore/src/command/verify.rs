@@ -61,7 +61,7 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
     let is_complete = omission.is_none();
     let staleness = (divergence.clone())
         .or_else(|| staleness(newest, arguments.age_limit(context), Timestamp::now()))
-        .or(omission.map(|text| format!("{text}: see docs/guides/cluster/repair.md")));
+        .or(omission.map(|text| format!("{text}: run `mailrook recover --key backup.key`")));
     if let Some(count) = arguments.restore {
         return trial_restore::run(source, count.get().into(), staleness, context);
     }

@@ -3,7 +3,7 @@
 use std::{cell::Cell, fs, ops::ControlFlow, path::Path, rc::Rc};
 
 use mailrook_backup::{BackupTarget, Identity};
-use mailrook_cluster::{DataDirImport, ImportPosition, import_folder};
+use mailrook_cluster::{DataDirImport, ImportPosition, LogAnchor, import_folder};
 use mailrook_kv::{KeySpace, KvStore, prefix_end};
 use mailrook_mailbox::{account_keys, body_part_keys, check_invariants, single_chunk_key};
 use mailrook_store_api::{
@@ -22,6 +22,7 @@ use crate::{
     account_state::{AccountState, DirectoryState},
     cluster_import::{import_cluster, read_directory},
     contacts::past_cards,
+    continued_source::ContinuedSource,
     error::RestoreError,
     losses::Losses,
     mbox::MboxExport,
@@ -237,7 +238,7 @@ fn restore_cluster(source: &DamagedBackup, accounts: &[AccountRecord; 2]) -> ([S
         is_marked.set(true);
         Ok(())
     };
-    let losses = import_cluster(&import, source, &|_| {}, &mark).unwrap();
+    let losses = import_cluster(&import, source, &|_| {}, &mark, &super::NEW_CLUSTER).unwrap();
     assert!(is_marked.get() && losses.check(0, false).is_err());
     let shard = import.group(accounts[0].shard).unwrap();
     let violations = shard.read(|view| check_invariants(view).unwrap()).unwrap();
@@ -252,6 +253,30 @@ fn restore_cluster(source: &DamagedBackup, accounts: &[AccountRecord; 2]) -> ([S
     });
     import.finish(&store).unwrap();
     (listings, losses.text())
+}
+
+#[test]
+fn archive_goes_on_after_a_survivor_has_bridged_its_gap() {
+    let (cluster, [account, _]) = two_accounts();
+    let (shard, start) = (account.shard, cluster.position(account.shard).unwrap());
+    let read = |source: &dyn GroupSource| {
+        let mut entries = Vec::new();
+        let read = source.visit_entries(shard, start, &mut |entry| {
+            entries.push(entry);
+            Ok(ControlFlow::Continue(()))
+        });
+        (entries, read.is_ok())
+    };
+    let (all, _) = read(&cluster);
+    let source = with_damage(cluster, Damage::Entry(shard, all[1].index));
+    // The survivor's log ends before the gap, in it, after it, and with the archive.
+    for (length, expected) in [(1, 1), (2, 2), (3, all.len()), (all.len(), all.len())] {
+        let tail = |_, after: LogAnchor| {
+            Ok(all[..length].iter().filter(|entry| entry.index > after.index).cloned().collect())
+        };
+        let read = read(&ContinuedSource { source: &source, tail: &tail });
+        assert_eq!(read, (all[..expected].to_vec(), expected == all.len()), "{length}");
+    }
 }
 
 #[test]
@@ -287,7 +312,8 @@ fn damaged_part_costs_its_messages_unless_the_log_has_it_again() {
         let dir = tempfile::tempdir().unwrap();
         let store = dir.path().join("store");
         let import = DataDirImport::open(&import_folder(&store), &source.shards(), "").unwrap();
-        let losses = import_cluster(&import, &source, &|_| {}, &|| Ok(())).unwrap();
+        let losses =
+            import_cluster(&import, &source, &|_| {}, &|| Ok(()), &super::NEW_CLUSTER).unwrap();
         assert_eq!(losses.text().contains("message in"), later.is_none());
         let shard = import.group(accounts[0].shard).unwrap();
         let violations = shard.read(|view| check_invariants(view).unwrap()).unwrap();
@@ -549,7 +575,7 @@ fn import_repository(target: &BackupTarget, identity: &Identity) -> (String, boo
         is_marked.set(true);
         Ok(())
     };
-    let losses = import_cluster(&import, &source, &|_| {}, &mark).unwrap();
+    let losses = import_cluster(&import, &source, &|_| {}, &mark, &super::NEW_CLUSTER).unwrap();
     import.finish(&store).unwrap();
     (losses.text(), is_marked.get())
 }
@@ -606,7 +632,7 @@ fn an_outage_of_the_repository_is_not_a_refusal() {
 fn restore_part(source: &DamagedBackup, shard: ShardId, account: AccountId) -> (String, ShardId) {
     let (dir, groups) = (tempfile::tempdir().unwrap(), [ShardId::META, shard]);
     let import = DataDirImport::open(&dir.path().join("store"), &groups, "").unwrap();
-    let losses = import_cluster(&import, source, &|_| {}, &|| Ok(())).unwrap();
+    let losses = import_cluster(&import, source, &|_| {}, &|| Ok(()), &super::NEW_CLUSTER).unwrap();
     let meta = import.group(ShardId::META).unwrap();
     let record = read_directory(meta, meta_query::account_by_id(account)).unwrap();
     (losses.text(), record.unwrap().shard)

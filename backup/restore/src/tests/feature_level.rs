@@ -18,7 +18,7 @@ fn restore_keeps_the_level_and_restarts_the_upgrade_delay() {
     let dir = tempfile::tempdir().unwrap();
     let folder = import_folder(&dir.path().join("store"));
     let import = DataDirImport::open(&folder, &cluster.shards(), "").unwrap();
-    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     let meta = import.group(ShardId::META).unwrap();
     let settings = read_directory(meta, meta_query::cluster_settings()).unwrap();
     assert_eq!(settings.feature_level, 14);

@@ -52,7 +52,7 @@ fn restore_queue(level: u32) -> (Vec<Option<HoldReason>>, String) {
     let dir = tempfile::tempdir().unwrap();
     let folder = import_folder(&dir.path().join("store"));
     let import = DataDirImport::open(&folder, &cluster.shards(), "").unwrap();
-    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     let shard = import.group(ONE).unwrap();
     let (jobs, _) = shard.read(|view| list_jobs(view, 0, None)).unwrap().unwrap();
     let reasons = jobs.into_iter().map(|job| job.hold.map(|of| of.reason));

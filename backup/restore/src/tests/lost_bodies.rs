@@ -43,7 +43,7 @@ fn placeholder_in_the_log_is_filled_from_another_shard_or_reported() {
         assert_eq!(AccountState::with(&source, &a, bodies).unwrap(), expected);
 
         let import = DataDirImport::open(&dir.path().join("store"), &source.shards(), "").unwrap();
-        let losses = import_cluster(&import, &source, &|_| {}, &|| Ok(())).unwrap();
+        let losses = import_cluster(&import, &source, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
         assert_eq!(losses.text().contains("INBOX, UID 1"), !has_copy);
         expected.retain(Option::is_some);
         let shard = import.group(a.shard).unwrap();

@@ -116,7 +116,8 @@ fn every_part_places_a_moving_account_as_a_whole_restore_does() {
             groups.push(ShardId::META);
             let dir = tempfile::tempdir().unwrap();
             let import = DataDirImport::open(&dir.path().join("store"), &groups, "").unwrap();
-            let losses = import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+            let losses =
+                import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
             assert!(losses.is_empty(), "{}", losses.text());
             let meta = import.group(ShardId::META).unwrap();
             let record = read_directory(meta, meta_query::account_by_id(a.id)).unwrap();
@@ -135,7 +136,7 @@ fn shard_that_was_being_added_does_not_count_as_new() {
     cluster.back_up();
     let dir = tempfile::tempdir().unwrap();
     let import = DataDirImport::open(&dir.path().join("store"), &[ShardId::META, ONE], "").unwrap();
-    import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+    import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     let meta = import.group(ShardId::META).unwrap();
     assert_eq!(read_directory(meta, meta_query::shards()).unwrap().len(), 3);
 }
@@ -150,7 +151,7 @@ fn part_joins_only_when_finished_and_only_its_own_restore() {
     let run = || {
         let (folder, groups) = (import_folder(&store), [ShardId::META, TWO]);
         let import = DataDirImport::open_part(&folder, &groups, "", identity).unwrap();
-        import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+        import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
         import
     };
     drop(run());
@@ -203,7 +204,7 @@ fn every_part_finishes_a_slot_move_only_if_the_target_has_opened() {
         for shard in [ONE, TWO] {
             let (dir, groups) = (tempfile::tempdir().unwrap(), [ShardId::META, shard]);
             let import = DataDirImport::open(&dir.path().join("store"), &groups, "").unwrap();
-            import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+            import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
             let meta = import.group(ShardId::META).unwrap();
             let pending = read_directory(meta, meta_query::slot_move()).unwrap();
             assert_eq!(pending.unwrap().finished, is_open, "{is_in_snapshot}");

@@ -133,6 +133,8 @@ impl RunningServer {
             problems.extend(word_index::problem(self, host, &name));
         }
         problems.extend(self.crashes.problem(&name));
+        let agent = self.store.read().as_ref().map(|store| store.recovery.clone());
+        problems.extend(agent.iter().flat_map(|agent| crate::server::recovery::problems(agent)));
         problems.extend(self.local_node().iter().flat_map(foreign_cluster_problems));
         let secret =
             (self.store.read().as_ref()).and_then(|store| store.formation()?.secret_problem());

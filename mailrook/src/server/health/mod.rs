@@ -20,6 +20,7 @@ use mailrook_admin_server::{
 use mailrook_formation::secret_fingerprint;
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
 use mailrook_migrate_service::fetch_summary;
+use mailrook_recovery_state::AbandonedHistory;
 use mailrook_web::HealthSource;
 
 use super::running_server::RunningServer;
@@ -50,7 +51,7 @@ impl RunningServer {
             configured => configured,
         };
         let own = self.health_report(&status);
-        let (queue, cluster, backup, unfinished, migrations, sync, upgrade, reports) = futures::join!(
+        let (queue, cluster, backup, unfinished, migrations, sync, upgrade, histories, reports) = futures::join!(
             async {
                 let cache = &self.health_metrics.queue;
                 if let Some(recent) = cache.recent().filter(|_| freshness == Freshness::Cached) {
@@ -105,6 +106,7 @@ impl RunningServer {
                 status.await.ok().flatten()
             },
             async { self.upgrade()?.status().await.ok() },
+            async { AbandonedHistory::list(&store.as_ref()?.looking).await.ok() },
             fetch_reports(store.as_ref()),
         );
         (status.queue, status.backup, status.migrations) = (queue, backup, migrations);
@@ -124,6 +126,9 @@ impl RunningServer {
         status.memory.extend(memory.cloned());
         (status.reported_problems).extend(merge_reports(&name, &own, &reports));
         (status.reported_problems).extend(unfinished.into_iter().flatten());
+        if histories.is_some_and(|histories| !histories.is_empty()) {
+            mailrook_doctor::report_abandoned_history(&mut status);
+        }
         if freshness == Freshness::Current {
             self.add_attachment_usage(&mut status).await;
         }

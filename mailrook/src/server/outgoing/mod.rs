@@ -89,6 +89,7 @@ impl OutgoingMail {
         let mut settings = settings::sender(config)?;
         settings.tracer = tracer;
         settings.standby = Arc::clone(&standby.is_active);
+        settings.clone_mark = Some(mailrook_recovery_state::CloneMark(Arc::clone(&directory) as _));
         let shaper =
             Arc::new(TrafficShaper::new(Arc::clone(&store) as _, settings.unreachable_retry_delay));
         settings.shaper = Some(Arc::clone(&shaper));

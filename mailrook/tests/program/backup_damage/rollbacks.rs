@@ -45,7 +45,7 @@ impl Site {
     }
 
     /// Waits for the new timeline, checks its backup, and follows the advice of `status`.
-    fn restore_abandoned_mail(&self) {
+    fn restore_abandoned_mail(&self, options: &[&str]) {
         until_reported(self.node(), "New mail is not backed up");
         let last = self.status()["last"].clone();
         for command in ["verify", "create", "prune"] {
@@ -55,13 +55,8 @@ impl Site {
         self.wait_for_snapshot_after(&last);
         self.expect_complete(&self.key);
         let advice = until_reported(self.node(), "Mail that it lost is still in the backup");
-        let commands = advice.split_once("For each domain").unwrap().1.split("`mailrook ");
-        for command in commands.skip(1).take(2) {
-            let command = command.split_once('`').unwrap().0;
-            let command =
-                command.replace("DOMAIN", "example.test").replace("backup.key", &self.key);
-            self.node().done(&Vec::from_iter(command.split_whitespace()));
-        }
+        assert!(advice.contains("`mailrook recover --key backup.key`"), "{advice}");
+        self.node().done(&[&["recover", "--key", &self.key, "--yes"], options].concat());
     }
 }
 
@@ -133,7 +128,7 @@ fn check_rollback(mut site: Site) {
     assert!(site.inboxes("UIDNEXT")[1] > next[1]);
     // The log grows past the archive.
     site.add_mail();
-    site.restore_abandoned_mail();
+    site.restore_abandoned_mail(&[]);
     assert_eq!(site.inboxes("MESSAGES"), [7, 6, 6, 6]);
     assert_eq!(site.inboxes("UIDVALIDITY"), renewed);
     wait_until(TIMEOUT, "the end of the warning", || {
@@ -158,23 +153,22 @@ fn clone_is_reported_and_never_supersedes_the_original() {
     let mut clone = Node::new(&folder, "n1", site.machines.nodes[1].port("cluster"));
     site.share_repository(&clone);
     clone.serve();
-    until_reported(&clone, "another copy of this server");
+    until_reported(&clone, "This server is a clone");
     assert_eq!(site.status()["diverged"], false);
     site.add_mail();
     site.machines.nodes[0].stop();
     clone.stop();
     clone.serve();
-    until_reported(&clone, "another copy of this server");
+    until_reported(&clone, "This server is a clone");
     clone.refused(&["backup", "create"]);
     site.expect_complete(&site.key);
 
     // The refused copy may be the one that the administrator keeps.
-    let config = fs::read_to_string(clone.config()).unwrap();
-    fs::write(clone.config(), config.replace("/backup\"", "/new-backup\"")).unwrap();
-    clone.done(&["reload"]);
+    clone.done(&["recover", "--start-afresh", "--yes"]);
     wait_until(TIMEOUT, "backups in the new repository", || {
         let status = clone.json(&["status", "--json"])?["backup"].take();
-        let has_resumed = status["diverged"] == false && status["run"].is_null();
+        let has_moved = status["to"].as_str().is_some_and(|to| to.ends_with("sites/0002"));
+        let has_resumed = has_moved && status["diverged"] == false && status["run"].is_null();
         (has_resumed && clone.run(&["backup", "verify"]).0 == 0)
             .then_some(())
             .ok_or(status.to_string())
@@ -207,7 +201,7 @@ fn second_recovery_from_another_replica_gets_its_own_timeline() {
     site.mail.truncate(kept);
     site.node().done(&recover);
     site.serve();
-    site.restore_abandoned_mail();
+    site.restore_abandoned_mail(&["--lost", "n1,n3"]);
     assert_eq!(site.inboxes("MESSAGES"), [4; 4]);
     assert!(site.inboxes("UIDNEXT")[0] > next[0]);
 }

@@ -1,0 +1,262 @@
+//! `mailrook recover`: finds out what has happened, says what it will do, and does it.
+
+mod channel;
+mod empty_machine;
+mod follow_up;
+mod site_backup;
+mod sources;
+mod summary;
+
+use std::{collections::BTreeSet, path::PathBuf};
+
+use clap::Args;
+use mailrook_admin_api::AdminRequest;
+use mailrook_admin_cli::{CliError, Context, confirm::confirm};
+use mailrook_backup::Identity;
+use mailrook_cluster::Node;
+use mailrook_config::{Config, ConfigError, ConfigSource};
+use mailrook_recovery::{Plan, RecoveryError, RecoveryFiles, Stage, Survey};
+use mailrook_types::{NodeRole, ShardId};
+use tokio::runtime::{Builder, Runtime};
+
+use self::{channel::Channel, site_backup::SiteBackup, sources::Sources, summary::Summary};
+use super::{PrepareDataDir, backup::refused, cluster::lock_data_dir, read_identity};
+
+/// Arguments of `mailrook recover`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  mailrook recover --key backup.key --dry-run\n  mailrook recover --key \
+     backup.key --lost mail2,mail3\n  mailrook recover --key backup.key --from /mnt/backup\n\nRun it \
+     on one node, with the server started on every machine that still works. It says what has \
+     happened,\nwhat it will do and what would be lost, and then asks. If interrupted, run it again."
+)]
+pub struct RecoverArguments {
+    /// Nodes that are lost for good, and switched off
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', num_args = 1..)]
+    lost: Vec<String>,
+    /// Secret key file of the backup; use - for standard input
+    #[arg(long, value_name = "FILE", env = "MAILROOK_BACKUP_KEY", hide_env_values = true)]
+    key: Option<PathBuf>,
+    /// Backup repository: a directory or s3://BUCKET/PREFIX (default: backup.to)
+    #[arg(long, value_name = "DIR|s3://…")]
+    from: Option<String>,
+    /// Go on without what only a backup has: keep a new or cloned site, or empty a lost shard
+    #[arg(long)]
+    start_afresh: bool,
+    /// Say what has happened and what would be done, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask, and confirm that the lost nodes are switched off
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Paths of a node's files for recoveries.
+pub fn recovery_files(config: &Config) -> RecoveryFiles {
+    let recovery = config.data_dir.join("recovery");
+    RecoveryFiles { store: config.store_dir(), cluster: config.cluster_dir(), recovery }
+}
+
+/// Runs the command. `prepare_data_dir` is called before it touches the data directory.
+pub fn run_recover(
+    arguments: &RecoverArguments,
+    context: &Context,
+    prepare_data_dir: PrepareDataDir,
+) -> Result<(), CliError> {
+    context.require_local()?;
+    // Read as the invoking user, so that the server's user needs no access to it.
+    let key = arguments.key.as_deref().filter(|_| !arguments.start_afresh);
+    let identity = key.map(read_identity).transpose()?;
+    let settings = ConfigSource::load(context.config_path())?;
+    let (config, _) = settings.config_before_restore().map_err(ConfigError::from)?;
+    if !arguments.dry_run || config.store_dir().exists() {
+        prepare_data_dir(&config)?;
+    }
+    let _lock =
+        (!arguments.dry_run).then(|| lock_data_dir(&config.data_dir, context)).transpose()?;
+    let names = arguments.lost.iter().map(|name| name.trim().to_owned());
+    let command = Recover {
+        named: names.filter(|name| !name.is_empty()).collect(),
+        runtime: Builder::new_current_thread().enable_all().build().map_err(refused)?,
+        files: recovery_files(&config),
+        arguments,
+        context,
+        config,
+        identity,
+    };
+    match Node::read_identity(&command.files.store) {
+        Ok(None) => command.restore_here(None),
+        _ => command.run(),
+    }
+}
+
+/// One run of the command.
+struct Recover<'a> {
+    arguments: &'a RecoverArguments,
+    context: &'a Context,
+    /// Configuration without the site settings.
+    config: Config,
+    files: RecoveryFiles,
+    identity: Option<Identity>,
+    /// Names of the lost nodes.
+    named: Vec<String>,
+    runtime: Runtime,
+}
+
+impl Recover<'_> {
+    fn run(&self) -> Result<(), CliError> {
+        let channel = match Channel::open(self) {
+            Ok(channel) => channel,
+            Err(channel::OpenError::Damaged(cause)) => return self.restore_here(Some(cause)),
+            Err(channel::OpenError::Other(error)) => return Err(error),
+        };
+        let mut survey = self.survey(&channel, channel.is_restarting(&self.files))?;
+        let backup = SiteBackup::open(self, survey.nodes.get(&survey.local).map(|of| of.cluster))?;
+        let mut summary = Summary::new(self);
+        let mut is_decided = false;
+        loop {
+            if channel.is_offline() && survey.records().any(|of| of.stage == Stage::Decided) {
+                summary.say("The recovery is prepared.");
+                break;
+            }
+            let step = match survey.prepared() {
+                Some(record) if self.arguments.dry_run => {
+                    summary.announce(&survey, &record.plan, &backup);
+                    return summary.finish();
+                }
+                Some(record) if record.plan.replaces_site && self.arguments.start_afresh => {
+                    self.runtime.block_on(survey.cancel(&record.plan))
+                }
+                Some(record) => {
+                    if summary.announce(&survey, &record.plan, &backup) {
+                        self.check_role(&record.plan)?;
+                        self.confirm(&survey.names(record.plan.lost.keys()))?;
+                    }
+                    let step = self.decide(&survey, &record.plan, &backup, &mut summary);
+                    is_decided = matches!(step, Ok(Ok(())));
+                    step?
+                }
+                None if is_decided => break,
+                None => {
+                    let Some(plan) = self.propose(&survey, &backup, &mut summary)? else { break };
+                    self.check_role(&plan)?;
+                    if let Some(site) = backup.opened.as_ref().filter(|_| plan.replaces_site) {
+                        self.check_space(&site.source, &backup.foreign_groups())?;
+                    }
+                    let is_new = summary.announce(&survey, &plan, &backup);
+                    if self.arguments.dry_run {
+                        return summary.finish();
+                    } else if is_new {
+                        self.confirm(&survey.names(plan.lost.keys()))?;
+                    }
+                    self.runtime.block_on(survey.prepare(&plan))
+                }
+            };
+            // The next survey shows what has become of the plan.
+            step.or_else(|error| if error.is_temporary() { Ok(()) } else { Err(to_cli(error)) })?;
+            survey = self.survey(&channel, true)?;
+        }
+        self.follow_up(&channel, survey, &backup, &mut summary)?;
+        summary.finish()
+    }
+
+    fn survey<'s>(&'s self, channel: &'s Channel, may_wait: bool) -> Result<Survey<'s>, CliError> {
+        let survey = self.runtime.block_on(async {
+            if !self.arguments.dry_run && !channel.is_offline() {
+                return Survey::settle(channel.agent(), &self.named, may_wait).await;
+            }
+            let survey = Survey::take(channel.agent(), &self.named).await?;
+            survey.check_lost().map(|()| survey)
+        });
+        survey.map_err(to_cli)
+    }
+
+    /// Returns the plan that the survey calls for; `None` if the nodes need none.
+    fn propose(
+        &self,
+        survey: &Survey<'_>,
+        backup: &SiteBackup,
+        summary: &mut Summary<'_>,
+    ) -> Result<Option<Plan>, CliError> {
+        let mut groups = survey.groups();
+        groups.extend(backup.own_groups());
+        groups.retain(|shard| survey.needs_recovery(*shard));
+        let can_start_afresh = |shard| self.arguments.start_afresh && shard != ShardId::META;
+        let has_source = |shard: &ShardId| {
+            survey.best_replica(*shard).is_some()
+                || backup.own_groups().contains(shard)
+                || can_start_afresh(*shard)
+        };
+        let (groups, sourceless): (BTreeSet<ShardId>, _) = groups.into_iter().partition(has_source);
+        if sourceless.contains(&ShardId::META) {
+            return Err(refused(format!(
+                "no node that answers has an intact account directory. {} Nothing was changed",
+                backup.advice()
+            )));
+        }
+        summary.unavailable = sourceless;
+        let mut plan = survey.propose(groups).map_err(to_cli)?;
+        if plan.groups.is_empty() && plan.lost.is_empty() && plan.old_copies.is_empty() {
+            if backup.foreign_groups().is_empty() || !self.is_new_site()? {
+                return Ok(None);
+            }
+            plan.replaces_site = true;
+            plan.groups = survey.groups().into_iter().chain(backup.foreign_groups()).collect();
+        }
+        Ok(Some(plan))
+    }
+
+    /// Only a storage node is sure to know the backup, and can lead a restored shard.
+    fn check_role(&self, plan: &Plan) -> Result<(), CliError> {
+        let is_store = self.config.has_role(NodeRole::Store) && !self.config.cluster.witness;
+        match is_store || plan.groups.is_empty() {
+            true => Ok(()),
+            false => Err(refused("this node stores no mail: run the command on a storage node")),
+        }
+    }
+
+    /// True if the running cluster has nothing to lose.
+    fn is_new_site(&self) -> Result<bool, CliError> {
+        let backup = self.context.send(AdminRequest::status())?.backup;
+        let accounts = AdminRequest::account_list(None, None, None, None);
+        Ok(backup.is_some_and(|backup| backup.awaits_recovery)
+            || self.context.send(accounts)?.is_empty())
+    }
+
+    /// Chooses the sources of a prepared plan, and stores the decision. The inner error is that of a
+    /// survivor.
+    fn decide(
+        &self,
+        survey: &Survey<'_>,
+        plan: &Plan,
+        backup: &SiteBackup,
+        summary: &mut Summary<'_>,
+    ) -> Result<Result<(), RecoveryError>, CliError> {
+        match (Sources { command: self, survey, plan, backup }).choose(summary) {
+            Ok(decision) => Ok(self.runtime.block_on(survey.decide(decision))),
+            Err(error) => match self.files.load() {
+                Ok(Some(record))
+                    if record.plan.id != plan.id || record.stage != Stage::Prepared =>
+                {
+                    Ok(Err(RecoveryError::Conflict))
+                }
+                _ => Err(error),
+            },
+        }
+    }
+
+    fn confirm(&self, lost: &str) -> Result<(), CliError> {
+        match (self.arguments.yes, lost) {
+            (true, _) => Ok(()),
+            (false, "") => confirm("Go ahead?"),
+            (false, lost) => confirm(&format!("Have you switched off {lost} for good?")),
+        }
+    }
+}
+
+fn to_cli(error: RecoveryError) -> CliError {
+    match error.is_temporary() {
+        true => CliError::Unreachable(format!("{error}. Then run this command again")),
+        false => refused(error),
+    }
+}

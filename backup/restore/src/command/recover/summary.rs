@@ -1,0 +1,229 @@
+//! The command's output: what has happened, what it will do and lose, and how it has ended.
+
+use std::collections::BTreeSet;
+
+use mailrook_admin_api::list_shards;
+use mailrook_admin_cli::CliError;
+use mailrook_recovery::{Plan, Survey};
+use mailrook_types::{ShardId, Timestamp};
+use serde_json::json;
+
+use super::{Recover, site_backup::SiteBackup};
+use crate::{
+    cluster_import::HeldJob,
+    command::{backup::refused, cluster::held_text},
+    losses::Losses,
+    merge::MergeReport,
+};
+
+/// Maximum number of held messages that are listed.
+const HELD_SHOWN: usize = 20;
+
+/// Collects the outcome, and prints the announcements at once.
+pub(super) struct Summary<'a> {
+    command: &'a Recover<'a>,
+    said: Vec<String>,
+    /// Plan that was announced last.
+    plan: Option<Plan>,
+    /// Groups that have no source.
+    pub unavailable: BTreeSet<ShardId>,
+    pub held: Vec<HeldJob>,
+    pub has_hold_reasons: bool,
+    pub losses: Losses,
+    pub merged: Vec<MergeReport>,
+    /// True if the backup has more to give.
+    pub needs_key: bool,
+    /// New place of the backups.
+    pub new_backups: Option<String>,
+    /// Command that starts the server, if it is stopped.
+    pub start_command: Option<&'static str>,
+}
+
+impl<'a> Summary<'a> {
+    pub(super) fn new(command: &'a Recover<'a>) -> Summary<'a> {
+        Summary {
+            command,
+            said: Vec::new(),
+            plan: None,
+            unavailable: BTreeSet::new(),
+            held: Vec::new(),
+            has_hold_reasons: true,
+            losses: Losses::default(),
+            merged: Vec::new(),
+            needs_key: false,
+            new_backups: None,
+            start_command: None,
+        }
+    }
+
+    pub(super) fn has_plan(&self) -> bool {
+        self.plan.is_some()
+    }
+
+    pub(super) fn say(&mut self, text: &str) {
+        let output = &self.command.context.output;
+        if !output.is_json() {
+            output.raw(&format!("{}\n", text.trim_end()));
+        }
+        self.said.push(text.trim_end().to_owned());
+    }
+
+    /// Describes a plan, unless one with the same effect was described. Returns true if it does.
+    pub(super) fn announce(
+        &mut self,
+        survey: &Survey<'_>,
+        plan: &Plan,
+        backup: &SiteBackup,
+    ) -> bool {
+        let before = self.plan.replace(plan.clone());
+        if before.is_some_and(|before| Plan { id: plan.id, ..before } == *plan) {
+            return false;
+        }
+        if survey.prepared().is_some() {
+            self.say("An earlier `mailrook recover` was interrupted, or is running elsewhere.");
+        }
+        if plan.replaces_site {
+            self.say("This site is new, and the backup has an earlier one.");
+            self.announce_site(backup);
+            self.say("Its accounts and settings replace those of this site. All nodes restart.");
+            return true;
+        }
+        if !plan.lost.is_empty() {
+            let lost = survey.names(plan.lost.keys());
+            self.say(&format!("Lost, and to be removed from the cluster: {lost}."));
+        }
+        if !plan.old_copies.is_empty() {
+            let old = survey.names(&plan.old_copies);
+            self.say(&format!(
+                "Reverted to an earlier state, and to be brought up to date: {old}."
+            ));
+        }
+        if !plan.groups.is_empty() {
+            self.announce_groups(survey, plan, backup);
+        } else if self.unavailable.is_empty() {
+            self.say("The other nodes have all mail, so nothing will be lost.");
+        }
+        if !self.unavailable.is_empty() {
+            let shards = describe(&Vec::from_iter(self.unavailable.iter().copied()));
+            self.say(&format!(
+                "NO NODE HAS AN INTACT COPY of {shards}, whose mail stays unavailable. {}",
+                backup.advice()
+            ));
+        }
+        true
+    }
+
+    /// Lists the sites in the repository, and names the one that is restored.
+    pub(super) fn announce_site(&mut self, backup: &SiteBackup) {
+        for site in &backup.sites {
+            let time = Timestamp(site.last_ms.unwrap_or_default()).rfc3339();
+            self.say(&format!("  {}: backed up until {time}", site.path));
+        }
+        let time = backup.time().unwrap_or_default().rfc3339();
+        self.say(&format!(
+            "The newest will be restored as it was at {time}. Mail and changes after that are lost. \
+             Its backup stays as it is, and new backups go beside it."
+        ));
+    }
+
+    fn announce_groups(&mut self, survey: &Survey<'_>, plan: &Plan, backup: &SiteBackup) {
+        let best = |shard: &ShardId| survey.best_replica(*shard);
+        let (kept, rest): (Vec<ShardId>, Vec<_>) =
+            plan.groups.iter().partition(|of| best(of).is_some());
+        if !kept.is_empty() {
+            let nodes = Vec::from_iter(kept.iter().filter_map(best).map(|(node, _)| node));
+            self.say(&format!(
+                "Too few nodes are left for {}. The latest data is on {}, which will restart and \
+                 go on from there.",
+                describe(&kept),
+                survey.names(&nodes)
+            ));
+        }
+        if !rest.is_empty() {
+            let remedy = match backup.own() {
+                Some(_) => "It will be restored from the backup.",
+                None => "ALL ITS MAIL IS GIVEN UP: the accounts go on with empty mailboxes.",
+            };
+            self.say(&format!("No node has an intact copy of {}. {remedy}", describe(&rest)));
+        }
+        let latest = plan.groups.iter().filter_map(|shard| survey.latest_replica(*shard));
+        let latest = Timestamp(latest.map(|(_, of)| of.log_time_ms).max().unwrap_or(0)).rfc3339();
+        self.say(&match (backup.own().and(backup.time()), &backup.repository) {
+            (Some(time), _) => format!(
+                "The backup adds what the nodes lack, up to {}. Anything later that no remaining \
+                 node has is lost, and cannot be listed.",
+                time.rfc3339()
+            ),
+            (None, repository) => format!(
+                "The nodes' last change is from {latest}. Without a backup, there is no way to know \
+                 what they lack: mail may be lost, and revoked passwords may work again.{}",
+                if repository.is_some() && backup.opened.is_none() {
+                    " Add --key, now or later, to take what the backup has."
+                } else {
+                    ""
+                }
+            ),
+        });
+    }
+
+    /// Prints the outcome, and fails if something is left undone.
+    pub(super) fn finish(mut self) -> Result<(), CliError> {
+        let dry_run = self.command.arguments.dry_run;
+        let mut text = String::from_iter(self.merged.iter().map(|of| of.text() + "\n"));
+        let count = self.held.len();
+        self.held.truncate(HELD_SHOWN);
+        text += &(held_text(&self.held, count, self.has_hold_reasons) + &self.losses.text());
+        text.extend(self.new_backups.iter().map(|to| format!("Backups now go to {to}.\n")));
+        let failure = self.failure();
+        let is_idle = self.said.is_empty() && self.merged.is_empty();
+        let last = match self.start_command {
+            _ if is_idle && failure.is_some() => String::new(),
+            Some(start) if is_idle => format!("Nothing is damaged. Start the server: {start}"),
+            None if is_idle => "There is nothing to recover.".to_owned(),
+            _ if dry_run => "Nothing was changed. Run this again without --dry-run.".to_owned(),
+            Some(start) => format!("Now start the server: {start}"),
+            None => "Done. `mailrook status` shows what is left to do.".to_owned(),
+        };
+        let plan = self.plan.as_ref();
+        let reply = json!({
+            "dry_run": dry_run,
+            "findings": self.said,
+            "lost": Vec::from_iter(plan.iter().flat_map(|of| of.lost.values()).map(|of| &of.name)),
+            "recovered": Vec::from_iter(plan.iter().flat_map(|plan| &plan.groups)),
+            "unavailable": self.unavailable,
+            "held_jobs": count,
+            "not_restored": self.losses,
+            "merged": self.merged,
+            "needs_key": self.needs_key,
+        });
+        self.command.context.output.print(&reply, || format!("{text}{last}\n"));
+        failure.filter(|_| !dry_run || is_idle).map_or(Ok(()), |failure| Err(refused(failure)))
+    }
+
+    fn failure(&self) -> Option<String> {
+        if !self.unavailable.is_empty() {
+            return Some(format!(
+                "no node has an intact copy of {}. Add --key, and if need be --from, to restore it \
+                 from a backup. Without one, --start-afresh gives up all its mail",
+                describe(&Vec::from_iter(self.unavailable.iter().copied()))
+            ));
+        }
+        let is_partial = !self.losses.is_empty() || !self.merged.iter().all(|of| of.is_complete());
+        match (is_partial, self.needs_key && !self.has_plan()) {
+            (true, _) => Some("some mail could not be brought back: see above".to_owned()),
+            (_, true) => Some("the backup has mail that this site lacks: add --key".to_owned()),
+            _ => None,
+        }
+    }
+}
+
+/// Names groups, which are in ascending order.
+fn describe(groups: &[ShardId]) -> String {
+    match groups {
+        [ShardId::META] => "the account directory".to_owned(),
+        [ShardId::META, shards @ ..] => {
+            format!("the account directory and {}", list_shards(shards))
+        }
+        shards => list_shards(shards),
+    }
+}

@@ -1,0 +1,111 @@
+//! Result of a merge.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mailrook_admin_api::{AdminRequest, counted};
+use serde::Serialize;
+
+use crate::{admin_connection::AdminConnection, error::RestoreError};
+
+/// What a merge has done, or would do without `dry_run`.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct MergeReport {
+    pub dry_run: bool,
+    /// True for a repair of bodies, which has only notes and problems.
+    #[serde(skip)]
+    pub is_repair: bool,
+    /// Number of restored messages, by account.
+    pub messages: BTreeMap<String, usize>,
+    /// Number of messages that return to the queue, on hold.
+    pub queued: usize,
+    pub revoked: BTreeSet<String>,
+    /// Accounts that are recreated, without any access.
+    pub recreated: BTreeSet<String>,
+    /// Accounts whose new password is not copied.
+    pub needs_password: BTreeSet<String>,
+    /// Changes that the administrator may want to repeat.
+    pub not_copied: BTreeSet<String>,
+    pub notes: BTreeSet<String>,
+    /// Mail or revocations that are still missing.
+    pub problems: BTreeSet<String>,
+}
+
+impl MergeReport {
+    /// True if no mail and no revocation is missing.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.problems.is_empty()
+    }
+
+    /// Formats the report for a terminal.
+    pub(crate) fn text(&self) -> String {
+        let tense = |done: &'static str, due: &'static str| if self.dry_run { due } else { done };
+        let messages = |count: usize| counted(count as u64, "message", "messages");
+        let mut lines = Vec::new();
+        if !self.is_repair {
+            lines.push(format!(
+                "{} {} to {}.",
+                tense("Restored", "Would restore"),
+                messages(self.messages.values().sum()),
+                counted(self.messages.len() as u64, "account", "accounts")
+            ));
+        }
+        if self.queued > 0 {
+            lines.push(format!(
+                "{} {} to the queue, on hold, because they may have been sent already: see \
+                 `mailrook queue list`.",
+                tense("Returned", "Would return"),
+                messages(self.queued)
+            ));
+        }
+        lines.extend(self.notes.iter().cloned());
+        let mut list = |heading: &str, items: &BTreeSet<String>| {
+            if !items.is_empty() {
+                lines.push(format!("{heading}:"));
+                lines.extend(items.iter().map(|item| format!("  {item}")));
+            }
+        };
+        list(tense("Revoked again", "Would revoke again"), &self.revoked);
+        let recreated = tense("Recreated without any access", "Would recreate without any access");
+        list(recreated, &self.recreated);
+        list("These accounts need a new password", &self.needs_password);
+        list("Changes that are not copied", &self.not_copied);
+        list("NOT RECOVERED", &self.problems);
+        if !self.is_complete() && !self.is_repair {
+            let advice = "Correct this and repeat the command. For what cannot be corrected, or \
+                          is restored by hand, end with `mailrook backup dismiss-rollback`.";
+            lines.push(advice.to_owned());
+        }
+        lines.join("\n")
+    }
+
+    /// Sends the request that revokes `what`, unless this is a dry run. Returns false if the server
+    /// refuses it.
+    pub(super) fn revoke(
+        &mut self,
+        server: &AdminConnection,
+        what: String,
+        request: &AdminRequest,
+    ) -> Result<bool, RestoreError> {
+        let sent = if self.dry_run { Ok(()) } else { server.execute(request) };
+        let is_done = self.unless_lost(&format!("Cannot revoke {what}"), sent)?.is_some();
+        if is_done {
+            self.revoked.insert(what);
+        }
+        Ok(is_done)
+    }
+
+    /// Turns the failure of one item into a problem, so that the others go on.
+    pub(super) fn unless_lost<T>(
+        &mut self,
+        item: &str,
+        result: Result<T, RestoreError>,
+    ) -> Result<Option<T>, RestoreError> {
+        match result {
+            Err(RestoreError::Damaged(why) | RestoreError::Refused(why)) => {
+                self.problems.insert(format!("{item}: {why}"));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Connects the recovery agent to the process, the admin socket and `status`.
+
+use std::sync::Arc;
+
+use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_cluster::{Node, QuorumRecovery, simulation::run_blocking};
+use mailrook_config::Config;
+use mailrook_recovery::{LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem};
+use mailrook_restore::recovery_files;
+
+use super::{StartOptions, cluster_links::ClusterLinks, early_listeners::EarlyListeners};
+
+/// Creates the agent, which restarts the server by way of an ordinary shutdown.
+pub(super) fn agent(options: &StartOptions, listeners: &Arc<EarlyListeners>) -> Arc<RecoveryAgent> {
+    let (listeners, restart) = (Arc::clone(listeners), Arc::clone(&options.restart));
+    Arc::new(RecoveryAgent::new(recovery_files(&options.config), move || {
+        restart.request();
+        listeners.stop();
+    }))
+}
+
+/// Applies a decision that has waited for this start. The store must be closed.
+pub(super) async fn apply(agent: &RecoveryAgent) -> Result<(), String> {
+    let files = agent.files().clone();
+    let applied = run_blocking(move || files.apply(|| QuorumRecovery::open(&files.store))).await;
+    agent.resume(applied.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?);
+    Ok(())
+}
+
+/// Lets the agent answer for this node. `node` is `None` if its Raft log is damaged.
+pub(super) async fn attach(
+    agent: &RecoveryAgent,
+    config: &Config,
+    links: Option<&ClusterLinks>,
+    node: Option<&Arc<Node>>,
+) -> Result<(), String> {
+    let identity = Node::read_identity(&config.store_dir()).map_err(|error| error.to_string())?;
+    let (name, address) = (config.cluster.name.clone(), config.cluster.advertise.clone());
+    let running = |node| LocalReplicas::Running(Arc::downgrade(node));
+    let access = NodeAccess {
+        identity: identity.ok_or("the store has vanished")?,
+        member: Member { name, address },
+        replicas: node.map_or(LocalReplicas::Unusable, running),
+        peers: links.map(|links| (Arc::clone(&links.member_list), Arc::clone(&links.tls) as _)),
+    };
+    agent.attach(access).await.map_err(|error| error.to_string())
+}
+
+/// Lists the agent's problems for `status`.
+pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
+    let finding = |problem| {
+        let (found, advice) = match problem {
+            RecoveryProblem::Unfinished => (
+                "A recovery has begun, and is not finished.".to_owned(),
+                "Unless it is still running, repeat `mailrook recover`.",
+            ),
+            RecoveryProblem::Unrecorded(error) => (
+                format!("The recovery is not complete yet: {error}."),
+                "The node keeps trying. If this lasts, repeat `mailrook recover`.",
+            ),
+            RecoveryProblem::Returned(name) => (
+                format!("{name} was declared lost, but is running, and is refused."),
+                "Stop it. Keep a copy of its data directory, which may have mail that the others \
+                 lack, and join it again with an empty one.",
+            ),
+            RecoveryProblem::Diverged(name) => (
+                format!("{name} was recovered separately, so two sites serve the same accounts."),
+                "Switch one of them off now. Its backup, or `mailrook export`, has the mail that it \
+                 has accepted since.",
+            ),
+        };
+        let finding = Finding::new(Severity::Broken, "node", &"recovery", found);
+        finding.with_advice(advice).in_subsystem(Subsystem::Replica)
+    };
+    agent.problems().into_iter().map(finding).collect()
+}

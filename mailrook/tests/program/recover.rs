@@ -1,0 +1,353 @@
+//! `mailrook recover` after each kind of disaster. Every case kills the command, and repeats it.
+
+mod emergency_page;
+mod site;
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    thread,
+};
+
+use mailrook_test_wait::wait_until;
+
+use self::site::{Site, USERS, words};
+use crate::{
+    backup_kills::{Client, kill_when},
+    by_hand::{Machines, TIMEOUT, name},
+    harness::files_below,
+    table_damage::damage_indexes,
+};
+
+const ADVICE: &str = "`mailrook recover --key backup.key`";
+const FEWER_REPLICAS: &str = "replicas that it had before the recovery";
+const ROLLED_BACK: &str = "Mail that it lost is still in the backup";
+const UNKNOWN: &str = "unknown@example.test";
+const ALL: [usize; 3] = [0, 1, 2];
+
+#[test]
+fn two_of_three_lost_are_recovered_as_the_emergency_page_says() {
+    lose_two_of_three(Machines::new(3));
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn two_of_three_lost_are_recovered_at_level_15() {
+    expect_level_15(&lose_two_of_three(machines_at_level_15()));
+}
+
+fn lose_two_of_three(machines: Machines) -> Site {
+    let mut site = Site::start(machines, 3);
+    expect_refusal(&site, "--lost n3", "n3 is running");
+    expect_refusal(&site, "--lost n9", "there is no node n9");
+    // The survivor misses the changes, which only the backup then has.
+    site.machines.nodes[0].stop();
+    site.at = 1;
+    site.change();
+    site.deliver("doomed");
+    site.machines.kill(&[1, 2]);
+    site.at = 0;
+    site.machines.nodes[0].serve();
+    site.node().until_status("`mailrook recover --lost n2,n3 --key backup.key`");
+
+    let key = site.machines.data("backup.key").display().to_string();
+    let line = emergency_page::command_for_lost("n2,n3", &key);
+    expect_refusal(&site, "--lost n2", "no answer from n3");
+    let said = site.run(&format!("{line} --dry-run"));
+    assert!(said.contains("n2, n3") && said.contains("Nothing was changed"), "{said}");
+    let (code, _, said) = site.node().run(&words(&line));
+    assert!(code == 2 && said.contains("switched off n2, n3"), "{said}");
+    let line = format!("{line} --yes");
+    site.interrupt(&line, "recovery/plan");
+    site.run(&line);
+    let said = site.run(&line);
+    assert!(said.contains("nothing to recover"), "{said}");
+    assert_eq!(site.check(), "held");
+
+    site.node().until_status(FEWER_REPLICAS);
+    site.machines.nodes[1].serve();
+    site.node().until_status("n2 was declared lost, but is running");
+    assert!(site.machines.nodes[1].readiness().is_none_or(|(code, _)| code == 503));
+    site.machines.kill(&[1]);
+    for at in [1, 2] {
+        fs::remove_dir_all(site.machines.data(&name(at))).unwrap();
+        site.machines.join(at, 0);
+    }
+    site.until_replicated();
+    until_status_lacks(&site, &[FEWER_REPLICAS, "declared lost", ROLLED_BACK]);
+    site
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn two_of_three_lost_without_a_backup_says_what_it_cannot_know() {
+    let mut site = Site::new(Machines::new(3), false);
+    site.form(0..3);
+    site.populate();
+    site.change();
+    site.node().retry(&["cluster", "verify"]);
+    site.machines.kill(&[0, 1]);
+    site.at = 2;
+    let said = site.recover("--lost n1,n2");
+    assert!(said.contains("there is no way to know what they lack"), "{said}");
+    assert_ne!(site.check(), "held");
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn three_of_five_lost_are_recovered_by_two_commands_at_once() {
+    let mut site = Site::start(Machines::new(5), 5);
+    site.change();
+    let groups = site.until_replicated();
+    let [lost, other] = USERS.map(|user| {
+        let shard = site.shard_of(user);
+        let voters = &groups.iter().find(|group| group["shard"] == shard).unwrap()["voters"];
+        Vec::from_iter((0..5).filter(|at| voters.as_array().unwrap().contains(&name(*at).into())))
+    });
+    // The first account loses all its replicas. The second gets mail that no backup has yet.
+    site.deliver_to(USERS[0], "doomed");
+    if other != lost {
+        site.deliver_to(USERS[1], "late");
+        site.node().retry(&["cluster", "verify"]);
+    }
+    site.machines.kill(&lost);
+    let survivors = Vec::from_iter((0..5).filter(|at| !lost.contains(at)));
+    site.at = survivors[0];
+    let names = Vec::from_iter(lost.iter().copied().map(name)).join(",");
+    let line = site.command(&format!("--lost {names} --yes"));
+    site.interrupt(&line, "recovery/plan");
+    thread::scope(|scope| {
+        for at in &survivors {
+            let (node, line) = (&site.machines.nodes[*at], &line);
+            scope.spawn(move || node.done(&words(line)));
+        }
+    });
+    for at in survivors {
+        site.at = at;
+        site.check();
+    }
+    site.node().until_status(FEWER_REPLICAS);
+    expect_working_backups(&site);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn all_reverted_at_one_moment_merge_what_they_lost() {
+    revert_at_one_moment(Machines::new(3));
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn all_reverted_at_one_moment_merge_at_level_15() {
+    expect_level_15(&revert_at_one_moment(machines_at_level_15()));
+}
+
+fn revert_at_one_moment(machines: Machines) -> Site {
+    let mut site = Site::start(machines, 3);
+    site.machines.save(&ALL, &ALL);
+    site.run("admin token add later --role site");
+    site.change();
+    site.deliver("doomed");
+    site.machines.revert(&ALL);
+    site.machines.until_connected(&ALL);
+    site.node().until_status("backups resume within a minute");
+    site.node().until_status(ROLLED_BACK);
+
+    site.deliver("kept");
+    site.deliver("deleted");
+    site.delete("deleted");
+    site.delete("first");
+    site.run(&site.command("--dry-run"));
+    assert!(site.run("admin token list").contains("laptop"));
+    let reply = site.reply_to(UNKNOWN);
+    assert!(reply.starts_with("451 "), "{reply}");
+
+    let line = site.command("--yes");
+    let mut client = Client::login(site.node().port("imap"), USERS[0]).unwrap();
+    let mut count = || client.ok("STATUS INBOX (MESSAGES)").ok();
+    let before = count();
+    kill_when(site.node().begin(&words(&line)), || count() != before);
+    site.run(&line);
+    assert_eq!(site.check(), "held");
+    assert!(!site.run("admin token list").contains("later"), "a grant was copied");
+    site.until_reply(UNKNOWN, "550 ");
+    until_status_lacks(&site, &[ROLLED_BACK]);
+    expect_working_backups(&site);
+    site
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn all_reverted_at_several_moments_continue_from_the_backup() {
+    let mut site = Site::start(Machines::new(3), 3);
+    for at in [2, 0, 1] {
+        site.deliver(&format!("before the snapshot of {}", name(at)));
+        site.machines.save(&[at], &ALL);
+    }
+    site.change();
+    site.deliver("doomed");
+    site.machines.revert(&ALL);
+    for node in &site.machines.nodes {
+        node.until_status(ADVICE);
+    }
+    site.recover("");
+    site.machines.until_connected(&ALL);
+    for at in ALL {
+        site.at = at;
+        assert_eq!(site.check(), "held");
+    }
+    site.node().retry(&["cluster", "verify"]);
+    until_status_lacks(&site, &[ADVICE]);
+    expect_working_backups(&site);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn damaged_shard_of_a_running_server_is_restored_in_place() {
+    let mut site = start_standalone();
+    let shard = site.shard_of(USERS[0]);
+    site.machines.nodes[0].stop();
+    damage_indexes(&site.machines.data(&format!("n1/store/groups/{shard}")), 5);
+    site.machines.nodes[0].serve();
+    site.node().until_started();
+    site.node().retry(&["cluster", "scrub"]);
+    site.node().until_status(ADVICE);
+    site.deliver_to(USERS[1], "on the intact shard");
+    expect_refusal_without_key(&site, "Add --key");
+    site.recover("");
+    site.check();
+    until_status_lacks(&site, &[ADVICE]);
+    expect_working_backups(&site);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn damaged_directory_of_a_server_that_does_not_start_is_restored_in_place() {
+    let mut site = start_standalone();
+    site.machines.nodes[0].stop();
+    for path in files_below(&site.machines.data("n1/store/groups/0")) {
+        if path.extension().is_some_and(|end| end == "sst") || path.ends_with("CURRENT") {
+            fs::write(path, "damaged").unwrap();
+        }
+    }
+    site.machines.nodes[0].serve();
+    assert_eq!(site.machines.nodes[0].end(), Some(1));
+    expect_refusal_without_key(&site, "Add --key");
+    let said = site.recover("");
+    assert!(said.contains("Now start the server"), "{said}");
+    site.machines.nodes[0].serve();
+    site.check();
+    expect_working_backups(&site);
+}
+
+#[test]
+fn site_lost_twice_is_recovered_and_spares_its_old_backups() {
+    lose_site_twice(1);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn lost_site_replaces_a_new_cluster_of_three() {
+    lose_site_twice(3).until_replicated();
+}
+
+/// Recovers on an empty machine, and then on a new cluster of `count` nodes.
+fn lose_site_twice(count: u16) -> Site {
+    let mut site = Site::start(Machines::new(2 + count), 1);
+    let backup = site.machines.data("backup");
+    site.change();
+    site.deliver("doomed with the first site");
+    site.machines.kill(&[0]);
+    let first = repository_digests(&backup);
+
+    site.at = 1;
+    site.run(&site.command("--dry-run"));
+    assert!(!site.machines.data("n2/store").exists() && !backup.join("sites").exists());
+    let line = site.command("--yes");
+    site.interrupt(&line, "store.restoring");
+    site.run(&line);
+    site.machines.nodes[1].serve();
+    assert_eq!(site.check(), "held");
+    site.back_up();
+    site.deliver("doomed with the second site");
+    site.machines.kill(&[1]);
+    let second = repository_digests(&backup.join("sites/0002"));
+
+    site.form(2..2 + usize::from(count));
+    site.until_reply(USERS[0], "451 ");
+    site.node().until_status("holds an earlier site");
+    site.until_reply(UNKNOWN, "451 ");
+    let said = site.recover("");
+    assert!(said.contains("sites/0002"), "{said}");
+    assert_eq!(site.check(), "held");
+    site.until_reply(UNKNOWN, "550 ");
+    expect_working_backups(&site);
+    assert!(backup.join("sites/0003/snapshots").is_dir());
+    assert_eq!(repository_digests(&backup), first);
+    assert_eq!(repository_digests(&backup.join("sites/0002")), second);
+    site
+}
+
+/// Makes three machines. The first has the data of an upgraded cluster whose level is not raised yet.
+fn machines_at_level_15() -> Machines {
+    let mut machines = Machines::new(3);
+    machines.nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "15")];
+    machines.start(1);
+    machines.nodes[0].stop();
+    machines.nodes[0].environment.clear();
+    // That variable makes a server keep root.
+    let data = machines.data("n1");
+    let changed = Command::new("chown").args(["-R", "--reference"]).args([&data, &data]).status();
+    assert!(changed.unwrap().success());
+    machines
+}
+
+fn expect_level_15(site: &Site) {
+    let status = site.node().json(&["status", "--json"]).unwrap();
+    assert_eq!(status["cluster"]["feature_level"], 15);
+}
+
+/// Starts a standalone server whose latest mail is in no snapshot.
+fn start_standalone() -> Site {
+    let machines = Machines::new(1);
+    let path = machines.nodes[0].config();
+    let config = fs::read_to_string(path).unwrap();
+    fs::write(path, config.split_once("[cluster]").unwrap().0).unwrap();
+    let mut site = Site::start(machines, 1);
+    site.change();
+    site.deliver("late");
+    site
+}
+
+fn expect_refusal(site: &Site, options: &str, text: &str) {
+    let said = site.node().refused(&words(&site.command(&format!("{options} --yes"))));
+    assert!(said.contains(text), "{said}");
+}
+
+fn expect_refusal_without_key(site: &Site, text: &str) {
+    let said = site.node().refused(&["recover", "--yes"]);
+    assert!(said.contains(text), "{said}");
+}
+
+fn expect_working_backups(site: &Site) {
+    site.back_up();
+    site.run("backup verify");
+}
+
+fn until_status_lacks(site: &Site, texts: &[&str]) {
+    wait_until(TIMEOUT, "the end of the problems", || {
+        let problems = site.node().json(&["status", "--json"])?["problems"].to_string();
+        (!texts.iter().any(|text| problems.contains(text))).then_some(()).ok_or(problems)
+    })
+    .unwrap();
+}
+
+/// Digest of each file of a repository, without the later sites in it.
+fn repository_digests(folder: &Path) -> BTreeMap<PathBuf, String> {
+    let mut files = files_below(folder);
+    files.retain(|path| !path.starts_with(folder.join("sites")));
+    let digest = |path: &Path| blake3::hash(&fs::read(path).unwrap()).to_string();
+    files.into_iter().map(|path| (path.clone(), digest(&path))).collect()
+}
