@@ -20,14 +20,14 @@ START_WORDS_MAX = 6_000
 GENERATED_PAGE = DOCS / "reference/commands.md"
 GENERATED_BLOCK = re.compile(r"<!-- generated .*?<!-- end -->", re.DOTALL)
 OUTPUT_BLOCK = re.compile(r"^ *```output\n.*?^ *```$", re.DOTALL | re.MULTILINE)
-# Releases up to 0.2.0 send their users to these pages. Each remains as a one-line pointer, for
+# Earlier releases send their users to these pages. Each remains as a one-line pointer, for
 # readers of the repository and the package, whom the redirects in book.toml do not reach.
 POINTERS = [
     DOCS / f"{name}.md"
     for name in (
         "backup certificates cluster install ldap renumbering repair single-sign-on two-sites"
     ).split()
-]
+] + [DOCS / "guides/operations/vm-snapshots.md"]
 
 
 def git(*arguments: str) -> list[str]:
@@ -80,7 +80,7 @@ def unlisted(pages: list[Path]) -> Iterator[str]:
 def stale_pointers() -> Iterator[str]:
     redirects = tomllib.loads(Path("book.toml").read_text())["output"]["html"]["redirect"]
     for pointer in POINTERS:
-        target = redirects[f"/{pointer.stem}.html"].replace(".html", ".md")
+        target = redirects[f"/{pointer.relative_to(DOCS).with_suffix('.html')}"].replace(".html", ".md")
         text = f"Moved to [{target}]({target})."
         if not pointer.exists() or pointer.read_text().strip() != text:
             yield f"{pointer}: to agree with book.toml, this file must read: {text}"
