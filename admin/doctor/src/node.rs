@@ -136,7 +136,9 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     }
     let is_down = |node: &PeerNodeStatus| node.link != "up" && !node.outdated;
     let down = view.nodes.iter().filter(|node| is_down(node));
-    let last_resort = match Vec::from_iter(down.map(|node| node.name.as_str())).as_slice() {
+    let mut names = Vec::from_iter(down.map(|node| node.name.as_str()));
+    names.sort_unstable();
+    let last_resort = match names.as_slice() {
         [] => "If this lasts, run `mailrook recover --key backup.key`".to_owned(),
         [name] => format!(
             "If {name} is lost for good, switch it off and run `mailrook recover --lost {name} \
@@ -536,7 +538,7 @@ mod tests {
         let node = |name: &str, link: &str| json!({"id": 1, "name": name, "address": "10.0.0.1:7424", "link": link, "trouble": null});
         let mut status = status();
         status.cluster_unreached = serde_json::from_value(json!({
-            "error": "no answer in time", "copies": [], "nodes": [node("n1", "up"), node("n2", "silent"), node("n3", "refused")],
+            "error": "no answer in time", "copies": [], "nodes": [node("n1", "up"), node("n3", "refused"), node("n2", "silent")],
         }))
         .unwrap();
         let found = judge(&status);

@@ -22,6 +22,7 @@ use crate::{
     pack::{PackId, PackIndex},
     parallel,
     rate::new_pacer,
+    recovery_count,
     recovery_points::position_in,
     repository::Repository,
     sequence,
@@ -297,7 +298,10 @@ impl Verification<'_> {
             let kept: Vec<&SnapshotSummary> = kept.filter(has_group).collect();
             for pair in kept.windows(2) {
                 let (from, to) = (position_in(pair[0], group), position_in(pair[1], group));
-                let Some(gap) = log.gap(from, to) else {
+                // A restore in place counts as two recoveries, and its own changes are in no log.
+                let was_restored =
+                    recovery_count(to.timeline()) > recovery_count(from.timeline()) + 1;
+                let Some(gap) = log.gap(from, to).filter(|_| !was_restored) else {
                     continue;
                 };
                 let text = format!(

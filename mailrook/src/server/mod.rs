@@ -253,11 +253,20 @@ async fn open_services(
     bootstrap: &Bootstrap,
 ) -> Result<Option<Services>, String> {
     let mut stop_requested = bootstrap.stop_requested.clone();
-    tokio::select! {
-        services = open_with_site_settings(options, bootstrap) => services.map(Some),
+    let stopped = async {
+        stop_requested.wait_for_request().await;
+        bootstrap.status.node()
+    };
+    let node = tokio::select! {
+        services = open_with_site_settings(options, bootstrap) => return services.map(Some),
         never = accept::refuse_until_ready(&bootstrap.mail_ports) => match never {},
-        () = stop_requested.wait_for_request() => Ok(None),
+        node = stopped => node,
+    };
+    // Without a restart, the end of the process unlocks the store.
+    if let Some(node) = node.filter(|_| options.restart.is_requested()) {
+        node.shutdown().await;
     }
+    Ok(None)
 }
 
 /// Opens the store, completes the configuration with the site settings, and opens the services.

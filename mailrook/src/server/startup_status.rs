@@ -53,6 +53,11 @@ impl StartupStatus {
     pub fn opened(&self, node: &Arc<Node>) {
         self.known.lock().node = Arc::downgrade(node);
     }
+
+    /// Storage back end, if it is open.
+    pub fn node(&self) -> Option<Arc<Node>> {
+        self.known.lock().node.upgrade()
+    }
 }
 
 impl mailrook_admin_server::StartupHost for StartupStatus {

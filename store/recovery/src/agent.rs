@@ -197,7 +197,11 @@ impl RecoveryAgent {
                 let files = self.files.clone();
                 blocking(move || files.store_entries((plan, batch, shard), &entries)).await?;
             }
-            Request::Restart if self.awaits_restart.load(Ordering::Acquire) => (self.restart)(),
+            Request::Restart if self.awaits_restart.load(Ordering::Acquire) => {
+                // The network holds this agent, so neither would ever be freed.
+                *self.access.lock() = None;
+                (self.restart)();
+            }
             _ => {}
         }
         Ok(Response::Done)

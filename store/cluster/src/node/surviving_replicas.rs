@@ -146,7 +146,7 @@ impl SurvivingReplica {
         let (index, time_ms) = (applied.index(), applied.time_ms);
         let term = applied.log_id.map_or(0, |id| id.leader_id.term);
         let applied = ImportPosition { index, term, time_ms };
-        let own = self.entries_from(index, 1).map_err(|error| self.failure(error))?.pop();
+        let own = self.export_from(index, 1).map_err(|error| self.failure(error))?.pop();
         let recorded = state.current_folder().map(|folder| recorded_damage(&folder));
         let (file_damage, damaged_chunks) = recorded.unwrap_or_default();
         let unreadable = scans_tables.then(|| state.verify_records().err()).flatten();
@@ -161,7 +161,7 @@ impl SurvivingReplica {
             last_term: end.last.leader_id.term,
             log_time_ms: end.time_ms,
             applied,
-            applied_entry: own.map_or(applied.into(), |own| LogAnchor::from(&exported(own))),
+            applied_entry: own.as_ref().map_or(applied.into(), LogAnchor::from),
             purged_index: end.purged.index,
             term: end.term,
             voter_sets: membership.get_joint_config().iter().map(ids).collect(),
@@ -187,24 +187,14 @@ impl SurvivingReplica {
         anchor: LogAnchor,
     ) -> Result<Option<Vec<ImportedEntry>>, NodeOpenError> {
         let read = || {
-            let is_known = match self.entries_from(anchor.index, 1)?.pop() {
-                Some(entry) => anchor.matches(&exported(entry)),
+            let is_known = match self.export_from(anchor.index, 1)?.pop() {
+                Some(entry) => anchor.matches(&entry),
                 None => {
                     let purged = self.purged()?;
                     (purged.index, purged.leader_id.term) == (anchor.index, anchor.term)
                 }
             };
-            if !is_known {
-                return Ok(None);
-            }
-            let (store, group) = (self.log.store()?, log_group_id(self.shard));
-            let skips = store.read_record(group, RaftLogRecordKey::Skips);
-            let skips = SkipLedger::load(skips.as_deref(), 0, 0);
-            let mut page = self.entries_from(anchor.index + 1, PAGE_BYTES)?;
-            for entry in page.iter_mut().filter(|entry| skips.is_skipped(entry.log_id.index)) {
-                entry.payload = EntryPayload::Blank;
-            }
-            Ok(Some(page.into_iter().map(exported).collect()))
+            is_known.then(|| self.export_from(anchor.index + 1, PAGE_BYTES)).transpose()
         };
         read().map_err(|error: RaftLogError| self.failure(error))
     }
@@ -245,6 +235,22 @@ impl SurvivingReplica {
             }
             _ => Ok(Vec::new()),
         }
+    }
+
+    /// Like [`SurvivingReplica::entries_from`], with skipped commands blank, as in a backup.
+    fn export_from(
+        &self,
+        index: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<ImportedEntry>, RaftLogError> {
+        let skips =
+            self.log.store()?.read_record(log_group_id(self.shard), RaftLogRecordKey::Skips);
+        let skips = SkipLedger::load(skips.as_deref(), 0, 0);
+        let mut entries = self.entries_from(index, bytes_max)?;
+        for entry in entries.iter_mut().filter(|entry| skips.is_skipped(entry.log_id.index)) {
+            entry.payload = EntryPayload::Blank;
+        }
+        Ok(entries.into_iter().map(exported).collect())
     }
 
     fn purged(&self) -> Result<LogId, RaftLogError> {
