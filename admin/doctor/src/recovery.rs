@@ -18,7 +18,7 @@ fn add_abandoned_history(notes: &mut FindingsBuilder) {
     notes.add(
         Severity::Warning,
         "The server's data was rolled back. Mail that it lost is still in the backup. If accounts \
-         may be missing too, unknown recipients are deferred.",
+         are affected too, revoked passwords work again, and unknown recipients are deferred.",
         "Run `mailrook recover --key backup.key`. To give that mail up instead, run `mailrook \
          backup dismiss-rollback`.",
     );

@@ -316,7 +316,7 @@ fn choose_folders(
         {
             info.name = MailboxName::parse(&format!("{PRIVATE_FOLDER}/{name}")).map_err(failed)?;
             (info.special_use, *acl) = (None, Vec::new());
-            let note = format!("{name} has new readers, so its mail goes to {}.", info.name);
+            let note = format!("While {name} has new readers, its mail goes to {}.", info.name);
             report.notes.push(note);
         }
     }

@@ -112,6 +112,11 @@ impl Merge<'_> {
         if let Some(at_fork) = past.at_fork {
             report.not_copied.extend(differences::between(at_fork, past.at_end)?);
         }
+        report.notes.insert(format!(
+            "Mail and revocations that had not reached the backup by {} are lost, and cannot be \
+             listed.",
+            Timestamp(history.end_ms).rfc3339()
+        ));
         report.notes.extend(past.source.damage_warnings());
         if !self.dry_run && report.is_complete() {
             histories::forget(self.server, self.target, history.end_ms)?;

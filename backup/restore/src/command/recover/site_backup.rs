@@ -87,7 +87,9 @@ impl SiteBackup {
         }
         match backup.opened {
             Some(_) => Ok(backup),
-            None => Err(unreadable(format!("{repository} has no complete backup. Is it mounted?"))),
+            None => {
+                Err(unreadable(format!("{repository} is not mounted, or has no complete backup")))
+            }
         }
     }
 

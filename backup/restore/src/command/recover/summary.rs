@@ -155,7 +155,7 @@ impl<'a> Summary<'a> {
                 time.rfc3339()
             ),
             (None, repository) => format!(
-                "The nodes' last change is from {latest}. Without a backup, there is no way to know \
+                "The nodes' last change is from {latest}. Without reading a backup, there is no way to know \
                  what they lack: mail may be lost, and revoked passwords may work again.{}",
                 if repository.is_some() && backup.opened.is_none() {
                     " Add --key, now or later, to take what the backup has."
@@ -174,6 +174,11 @@ impl<'a> Summary<'a> {
         self.held.truncate(HELD_SHOWN);
         text += &(held_text(&self.held, count, self.has_hold_reasons) + &self.losses.text());
         text.extend(self.new_backups.iter().map(|to| format!("Backups now go to {to}.\n")));
+        let has_removed = !dry_run && self.plan.as_ref().is_some_and(|of| !of.lost.is_empty());
+        if has_removed && self.command.config.cluster.secret_file.is_some() {
+            text += "The cluster secret stays valid, so that new machines can join. If a lost one may \
+                     be in other hands, run `mailrook cluster rotate-ca`.\n";
+        }
         let failure = self.failure();
         let is_idle = self.said.is_empty() && self.merged.is_empty();
         let last = match self.start_command {
