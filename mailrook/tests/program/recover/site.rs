@@ -87,7 +87,9 @@ impl Site {
             let groups = list("groups");
             let is_settled = groups.len() == 3
                 && groups.iter().all(is_whole)
-                && list("nodes").iter().all(|node| node["copies"] != 0);
+                && list("nodes")
+                    .iter()
+                    .all(|node| node["copies"] != 0 || node["state"] == "removed");
             is_settled.then_some(groups).ok_or(cluster.to_string())
         })
         .unwrap()
