@@ -2186,7 +2186,7 @@ pub enum AdminReply {
     BackupRun { backup_run: BackupRun },
     /// Result of pruning old snapshots, or of a dry run.
     BackupPruned { backup_pruned: BackupPruned },
-    /// Whether the site has started afresh, and if so its new repository.
+    /// Result of a fresh start, with the new repository.
     StartedAfresh { started_afresh: bool, repository: Option<String> },
     /// Result of a step of a restore.
     Restored { restored: RestoreReply },

@@ -102,7 +102,7 @@ pub struct StartOptions {
     pub plant: Option<FaultInjection>,
     /// Feature levels that this version supports, or pretends to support.
     pub levels: FeatureLevels,
-    /// What earlier runs in this process have left.
+    /// Resources from earlier runs in this process.
     pub restart: Arc<Restart>,
 }
 

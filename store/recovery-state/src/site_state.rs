@@ -18,7 +18,7 @@ const STATE: Setting<'static, SiteState> = Setting::new(SETTING_SITE_STATE, Code
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SiteState {
-    /// How the site began; `None` once it has a place for its backups.
+    /// Origin of the site; `None` once it has a place for its backups.
     pub origin: Option<SiteOrigin>,
     /// Value of `backup.to`, and what a new cluster has found there.
     pub check: Option<(String, RepositoryCheck)>,

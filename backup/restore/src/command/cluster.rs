@@ -150,7 +150,7 @@ pub(super) fn warn_of_unmerged(
     }
 }
 
-/// What to restore on this machine.
+/// Scope of the restore on this machine.
 struct ClusterRestore<'a> {
     config: &'a Config,
     target: &'a BackupTarget,

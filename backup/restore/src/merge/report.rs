@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::{admin_connection::AdminConnection, error::RestoreError};
 
-/// What a merge has done, or would do without `dry_run`.
+/// Outcome of a merge, or of its dry run.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct MergeReport {
     pub dry_run: bool,
