@@ -80,7 +80,8 @@ def unlisted(pages: list[Path]) -> Iterator[str]:
 def stale_pointers() -> Iterator[str]:
     redirects = tomllib.loads(Path("book.toml").read_text())["output"]["html"]["redirect"]
     for pointer in POINTERS:
-        target = redirects[f"/{pointer.relative_to(DOCS).with_suffix('.html')}"].replace(".html", ".md")
+        page = pointer.relative_to(DOCS).with_suffix(".html")
+        target = redirects[f"/{page}"].replace(".html", ".md")
         text = f"Moved to [{target}]({target})."
         if not pointer.exists() or pointer.read_text().strip() != text:
             yield f"{pointer}: to agree with book.toml, this file must read: {text}"
