@@ -103,6 +103,21 @@ impl MailboxTarget {
         Ok(rights)
     }
 
+    /// Fails, as for a missing right, if a mailbox that is hidden from the user has this name.
+    pub(crate) async fn require_not_hidden(
+        &self,
+        store: &dyn Mailstore,
+    ) -> Result<(), CommandError> {
+        let mailbox = MailboxRef::Name(self.name.clone());
+        let is_hidden = self.guest.is_some()
+            && store.status(self.owner, mailbox).await?.is_some()
+            && !self.rights(store).await?.contains(Rights::LOOKUP);
+        match is_hidden {
+            true => Err(no_permission().into()),
+            false => Ok(()),
+        }
+    }
+
     /// Fails unless the user may create this mailbox.
     pub(crate) async fn require_create_right(
         &self,

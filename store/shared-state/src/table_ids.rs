@@ -112,6 +112,8 @@ table_ids! {
     SHARED_SUBSCRIPTIONS = SharedTableId(82);
     /// First UID with `\Recent` in each mailbox of an account: `imap/server`.
     RECENT_MARKS = SharedTableId(83);
+    /// Moves of messages between accounts that have not succeeded yet: `imap/server`.
+    PENDING_MOVES = SharedTableId(84);
 }
 
 const fn ascend(ids: &[SharedTableId]) -> bool {

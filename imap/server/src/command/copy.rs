@@ -1,6 +1,7 @@
 //! COPY and MOVE (RFC 9051 §6.4.7, §6.4.8).
 
 mod across_accounts;
+mod pending_move;
 
 use std::{pin::pin, sync::Arc};
 

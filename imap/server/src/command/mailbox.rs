@@ -33,18 +33,16 @@ pub(crate) async fn create(
             return Err(reply.into());
         }
     };
-    let target = session.resolve_new_target(name).await?;
+    let mut target = session.resolve_new_target(name).await?;
     let store = Arc::clone(&session.context.store);
     target.require_create_right(&*store).await?;
     if target.guest.is_some() && special_use.is_some() {
         // The special-use attribute would affect the owner's account.
         return Err(no_permission().into());
     }
-    let new = NewMailbox {
-        name: session.normalize_new_name(target.owner, target.name).await?,
-        special_use,
-        subscribed: false,
-    };
+    target.name = session.normalize_new_name(target.owner, target.name).await?;
+    target.require_not_hidden(&*store).await?;
+    let new = NewMailbox { name: target.name, special_use, subscribed: false };
     let create = account_operation::create_mailbox(new);
     let id = session.account()?.call(&*store, target.owner, create).await?;
     let owner = target.guest.is_some().then_some(target.owner);
@@ -91,7 +89,7 @@ pub(crate) async fn rename(session: &mut ImapSession, from: &str, to: &str) -> C
     session.account()?;
     let to = to.strip_suffix(MailboxName::SEPARATOR).unwrap_or(to);
     let from = session.resolve_existing_target(from).await?;
-    let to = session.resolve_new_target(to).await?;
+    let mut to = session.resolve_new_target(to).await?;
     let store = Arc::clone(&session.context.store);
     // RFC 9051 §6.3.6: renaming INBOX moves its messages, and INBOX stays.
     let needed = match from.name.is_inbox() {
@@ -107,12 +105,13 @@ pub(crate) async fn rename(session: &mut ImapSession, from: &str, to: &str) -> C
     }
     to.require_create_right(&*store).await?;
     let owner = from.owner;
-    let to = match is_same_in_nfc(&from.name, &to.name) {
+    to.name = match is_same_in_nfc(&from.name, &to.name) {
         // Source and destination are the same mailbox; the rename normalises its name.
         true => session.normalize_new_name_except(owner, to.name, &from.name).await?,
         false => session.normalize_new_name(owner, to.name).await?,
     };
-    let from = from.name;
+    to.require_not_hidden(&*store).await?;
+    let (from, to) = (from.name, to.name);
     change(session, owner, AccountOperation::RenameMailbox { from, to }).await?;
     Ok(TaggedResponse::ok("RENAME completed"))
 }

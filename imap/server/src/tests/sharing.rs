@@ -46,6 +46,25 @@ async fn wait_for_rights() {
 }
 
 #[tokio::test]
+async fn name_of_a_hidden_mailbox_is_refused_like_a_missing_right() {
+    let rig = Rig::new().await;
+    let (mut owner, mut bob) = shared(&rig, "lrkx").await;
+    let script = r#"C1: a1 CREATE Projects/Secret
+                    S1~ a1 OK ...
+                    C1: a2 DELETEACL Projects/Secret user2
+                    S1~ a2 OK ...
+                    C2: b1 CREATE "Other Users/user1@example.test/Projects/Secret"
+                    S2: b1 NO [NOPERM] ...
+                    C2: b2 CREATE "Other Users/user1@example.test/Projects/Open"
+                    S2: b2 OK ...
+                    C2: b3 CREATE "Other Users/user1@example.test/Projects/Open"
+                    S2: b3 NO [ALREADYEXISTS] ...
+                    C2: b4 RENAME "Other Users/user1@example.test/Projects/Open" "Other Users/user1@example.test/Projects/Secret"
+                    S2: b4 NO [NOPERM] ..."#;
+    play(&mut [&mut owner, &mut bob], script).await;
+}
+
+#[tokio::test]
 async fn an_owner_gives_rights_and_lists_them() {
     let rig = Rig::new().await;
     let mut owner = rig.logged_in().await;

@@ -77,7 +77,7 @@ async function teamSent(shared: MailStore[], from: EmailAddress | null | undefin
   return mailboxId && team.mayIn("mayAddItems", mailboxId) ? { team, mailboxId } : null;
 }
 
-/** Calls with the same `key` make one copy. */
+/** The copy has no `Bcc`, which colleagues must not see. Calls with the same `key` make one copy. */
 export async function copyToTeam(
   own: MailStore,
   shared: MailStore[],
@@ -87,7 +87,7 @@ export async function copyToTeam(
 ): Promise<void> {
   const sent = await teamSent(shared, draft.from);
   if (!sent) return;
-  const create = { [key]: { id, mailboxIds: { [sent.mailboxId]: true } } };
+  const create = { [key]: { id, mailboxIds: { [sent.mailboxId]: true }, "header:Bcc": null } };
   const args = { fromAccountId: own.connection.accountId, accountId: sent.team.connection.accountId, create };
   createdId(await own.outbox.send((batch) => batch.call("Email/copy", args), 0, key), "Email/copy", key);
 }

@@ -1,15 +1,15 @@
 /**
- * Copying and moving between accounts. The server cannot do both halves at once (RFC 8620 §5.4), so an original is
- * removed only after the server has confirmed its copy. An interruption leaves mail in both accounts, never in neither.
+ * Copying and moving between accounts. The server removes an original once it has stored the copy (RFC 8620 §5.4). Both
+ * halves are one request, which the outbox repeats until it is answered, so an interrupted move is completed.
  */
 import type { App } from "../app.ts";
-import { type Connection, MethodError } from "../jmap/connection.ts";
+import { type Arguments, type Connection, MethodError } from "../jmap/connection.ts";
 import { newId } from "../jmap/outbox.ts";
-import type { Id, SetError, SetResponse } from "../jmap/types.ts";
+import type { Id, SetResponse } from "../jmap/types.ts";
 import type { BulkTargets } from "../selection.ts";
 import { t } from "../texts/index.ts";
-import { type BatchStep, changeBatch, type Plan, readStates } from "./bulk-change.ts";
-import { removalFrom } from "./changes.ts";
+import { type BatchStep, type Plan, readStates } from "./bulk-change.ts";
+import { patchOf, removalFrom } from "./changes.ts";
 import type { Attachment } from "./drafts.ts";
 import { inParts, type MailStore } from "./store.ts";
 
@@ -29,19 +29,17 @@ export interface Transfer {
 
 type Response = Partial<SetResponse<{ id: Id }>>;
 
-/** Returns the ids of the confirmed copies by the ids of their originals, and the server's refusals. */
-async function copyEmails({ from, to, mailboxId }: Transfer, ids: Id[]): Promise<[Map<Id, Id>, SetError[]]> {
-  const originals = ids.map((id) => [newId(), id] as const);
-  const create = Object.fromEntries(originals.map(([key, id]) => [key, { id, mailboxIds: { [mailboxId]: true } }]));
-  const args = { fromAccountId: from.connection.accountId, accountId: to.connection.accountId, create };
-  const [response] = await to.outbox.send((batch) => batch.call("Email/copy", args));
+/** `onSuccess` says what becomes of the originals. Returns the copies' ids, their refusals, and how many originals stay. */
+async function copyEmails({ from, to, mailboxId }: Transfer, ids: Id[], onSuccess: Arguments) {
+  const create = Object.fromEntries(ids.map((id) => [newId(), { id, mailboxIds: { [mailboxId]: true } }]));
+  const args = { fromAccountId: from.connection.accountId, accountId: to.connection.accountId, create, ...onSuccess };
+  const [response, removal] = await to.outbox.send((batch) => batch.call("Email/copy", args));
   const { created, notCreated }: Response = response?.[1] ?? {};
-  const copies = new Map<Id, Id>();
-  for (const [key, id] of originals) {
-    const copyId = created?.[key]?.id;
-    if (copyId) copies.set(id, copyId);
-  }
-  return [copies, Object.values(notCreated ?? {})];
+  const { notUpdated, notDestroyed }: Response = removal?.[1] ?? {};
+  const copies = Object.values(created ?? {}).map(({ id }) => id);
+  const notRemoved = Object.values({ ...notUpdated, ...notDestroyed }).filter(({ type }) => type !== "notFound");
+  const staying = removal?.[0] === "error" ? copies.length : notRemoved.length;
+  return { copies, refusals: Object.values(notCreated ?? {}), staying };
 }
 
 export function startTransfer(app: App, transfer: Transfer, targets: BulkTargets, hasUndo = true): void {
@@ -51,14 +49,22 @@ export function startTransfer(app: App, transfer: Transfer, targets: BulkTargets
   const plan: Plan = (email) =>
     (sourceId && sourceId in email.mailboxIds && removalFrom(sourceId, [email]).leaving.get(email.id)) || "destroy";
   const run: BatchStep["run"] = async (store, ids, chosen, outcome) => {
-    const wanted = (await readStates(store, ids)).filter(chosen).map(({ id }) => id);
-    if (wanted.length === 0) return;
-    const [copies, refusals] = await copyEmails(transfer, wanted);
-    copyIds.push(...copies.values());
-    outcome.refused += wanted.length - copies.size;
-    if (refusals.some(({ type }) => type === "overQuota")) failure = "notCopiedFull";
-    else if (copies.size < wanted.length) failure ??= "notCopied";
-    if (isMove && copies.size > 0) await changeBatch(store, [...copies.keys()], chosen, outcome);
+    const emails = (await readStates(store, ids)).filter(chosen);
+    // An email that is in other folders too only leaves this one.
+    const leaving = isMove && sourceId ? emails.filter((email) => plan(email) !== "destroy") : [];
+    const groups = [
+      [emails.filter((email) => !leaving.includes(email)), { onSuccessDestroyOriginal: isMove }],
+      [leaving, { onSuccessUpdateOriginal: patchOf({ mailboxIds: { [sourceId ?? ""]: false } }) }],
+    ] as const;
+    for (const [group, onSuccess] of groups) {
+      const wanted = group.map(({ id }) => id);
+      if (wanted.length === 0) continue;
+      const { copies, refusals, staying } = await copyEmails(transfer, wanted, onSuccess);
+      copyIds.push(...copies);
+      outcome.refused += wanted.length - copies.length + staying;
+      if (refusals.some(({ type }) => type === "overQuota")) failure = "notCopiedFull";
+      else if (copies.length < wanted.length) failure ??= "notCopied";
+    }
   };
   const mayReturn =
     sourceId !== null && from.mayIn("mayAddItems", sourceId) && to.mayIn("mayRemoveItems", mailboxId) && isMove;

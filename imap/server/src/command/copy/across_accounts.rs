@@ -11,6 +11,7 @@
 //!   unknown, the copies are kept and the client gets a temporary failure; a retry then only
 //!   removes the originals. A message may be in both mailboxes for a while, but is never lost.
 //! - Copies that were expunged before the originals have been removed are recreated.
+//! - A MOVE that is retried in another session removes the earlier copies ([`PendingMove`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,6 +28,7 @@ use mailrook_types::{
 };
 use tokio::time::Instant;
 
+use super::pending_move::PendingMove;
 use crate::{
     MailAccessContext,
     account::LoggedInAccount,
@@ -40,7 +42,7 @@ use crate::{
 };
 
 /// Maximum number of messages in a copy batch, whose details are read in one call.
-const MESSAGES_AT_ONCE: u32 = 100;
+pub(super) const MESSAGES_AT_ONCE: u32 = 100;
 
 /// Maximum size of a batch, unless it consists of one larger message. A batch is held in memory
 /// until it is appended.
@@ -153,6 +155,26 @@ impl CrossAccountCopier<'_> {
 
     /// Copies messages, then removes the originals. The returned MODSEQ is that of the removal.
     pub(super) async fn move_messages(
+        &mut self,
+        uids: &UidSet,
+        to: &MailboxTarget,
+    ) -> Result<CopyResult, CommandError> {
+        let context = self.context;
+        let status = context.store.status(to.owner, MailboxRef::Name(to.name.clone()));
+        let status = status.await?.ok_or_else(super::no_such_destination)?;
+        let (from, target) = ((self.selected.account, self.selected.id), (to.owner, status.id));
+        let tables = context.shared_tables();
+        let pending = PendingMove::begin(tables, from, uids, target, status.uid_next).await;
+        let moved = self.attempt_move(uids, to).await?;
+        match pending.redundant_copies(&*context.store, &moved).await {
+            Ok(redundant) => self.remove_copies(to.owner, &moved, redundant).await,
+            Err(failure) => tracing::warn!(?failure, "cannot find redundant message copies"),
+        }
+        pending.complete(uids).await;
+        Ok(moved)
+    }
+
+    async fn attempt_move(
         &mut self,
         uids: &UidSet,
         to: &MailboxTarget,
@@ -293,7 +315,7 @@ impl CrossAccountCopier<'_> {
 }
 
 /// Returns the destination UIDs of these source messages.
-fn copies_of(copied: &CopyResult, originals: &UidSet) -> UidSet {
+pub(super) fn copies_of(copied: &CopyResult, originals: &UidSet) -> UidSet {
     let pairs = copied.from.iter().zip(copied.to.iter());
     pairs.filter(|(original, _)| originals.contains(*original)).map(|(_, copy)| copy).collect()
 }

@@ -93,6 +93,34 @@ async fn a_move_that_fails_halfway_is_finished_with_one_copy_each() {
     }
 }
 
+/// Checks failures at each call. A copy that was made before the MOVE stays.
+#[tokio::test]
+async fn move_retried_in_a_new_session_leaves_one_copy_each() {
+    let select = "C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...";
+    for call in 0.. {
+        let (rig, left) = flaky_rig().await;
+        let (_owner, mut bob) = shared(&rig, "lrswite").await;
+        bob.play(select).await;
+        bob.play("C: a2 UID COPY 1 INBOX\nS~ a2 OK ...").await;
+        left.store(call, Ordering::SeqCst);
+        bob.send(b"a3 UID MOVE 1:2 INBOX\r\n").await;
+        bob.lines_until("a3 ").await;
+        let has_failed = left.swap(-1, Ordering::SeqCst) < 0;
+        let mut again = rig.logged_in_as(BOB).await;
+        again.play(select).await;
+        let script = "C: b1 UID MOVE 1:2 INBOX
+                      S~ b1 OK ...
+                      C: b2 STATUS INBOX (MESSAGES)
+                      S* * STATUS INBOX (MESSAGES 3)
+                      S~ b2 OK ...";
+        again.play(script).await;
+        if !has_failed {
+            assert!(call > 5, "{call}");
+            break;
+        }
+    }
+}
+
 /// Caps the memory of IMAP, and takes all of it but the headroom for small messages.
 fn hold_memory(rig: &Rig, cap: u64) -> Reservation {
     let pool = rig.context.store.memory_pool();

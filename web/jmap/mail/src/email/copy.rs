@@ -6,6 +6,7 @@ use mailrook_jmap::{
     Arguments, CallContext, CopyArguments, CopyResponse, Id, Invocation, MethodError,
     MethodErrorType, SetError, SetErrorType,
 };
+use mailrook_mime::parse_header_fields;
 use mailrook_store_api::shard::EmailRecord;
 use mailrook_types::MessageId;
 use serde_json::{Map, Value, json};
@@ -23,13 +24,14 @@ use crate::{
     index::visible_copies,
 };
 
-/// Runs `Email/copy`, and `Email/set` for the originals if the client wants them destroyed.
+/// Runs `Email/copy`, and `Email/set` for the originals if the client wants them destroyed or updated.
 pub(crate) async fn copy(
     methods: &MailMethods,
     mut arguments: Arguments,
     context: &mut CallContext,
 ) -> Result<Vec<Invocation>, MethodError> {
     let copy = CopyArguments::take(&mut arguments, &context.limits)?;
+    let patch: Option<Map<String, Value>> = arguments.take_optional("onSuccessUpdateOriginal")?;
     arguments.finish()?;
     let from = methods.open_source(context, &copy.from_account_id).await?;
     let mut to = methods.open(context, &copy.account_id).await?;
@@ -69,17 +71,21 @@ pub(crate) async fn copy(
         not_created,
     };
     let mut responses = vec![Invocation::reply("Email/copy", &response)];
-    if copy.on_success_destroy_original && !originals.is_empty() {
+    if (copy.on_success_destroy_original || patch.is_some()) && !originals.is_empty() {
+        let (operation, objects) = match copy.on_success_destroy_original {
+            true => ("destroy", json!(originals)),
+            false => ("update", originals.iter().map(|id| (id.as_str(), json!(patch))).collect()),
+        };
         let arguments = json!({
             "accountId": copy.from_account_id,
             "ifInState": copy.destroy_from_if_in_state,
-            "destroy": originals,
+            operation: objects,
         });
         if let Value::Object(arguments) = arguments {
             // The client must learn of the copies even if the originals stay.
-            let destroyed = set(methods, Arguments::new(arguments), context).await;
+            let changed = set(methods, Arguments::new(arguments), context).await;
             let failed = |error| vec![Invocation::reply("error", &error)];
-            responses.extend(destroyed.unwrap_or_else(failed));
+            responses.extend(changed.unwrap_or_else(failed));
         }
     }
     Ok(responses)
@@ -102,6 +108,7 @@ async fn copy_email(
     let mailboxes = take_mailboxes(&mut properties, context)?;
     let flags = take_keywords(&mut properties)?;
     let received = take_received(&mut properties)?;
+    let omits_bcc = properties.get("header:Bcc").is_some_and(Value::is_null);
     properties.retain(|_, value| !value.is_null());
     if let Some(name) = properties.keys().next() {
         let text = "only mailboxIds, keywords and receivedAt can be set on a copy";
@@ -117,7 +124,10 @@ async fn copy_email(
     let memory = to.reserve_memory(original.size.into()).await;
     let _memory = memory.map_err(store_set_error)?;
     let blob = from.find_blob(&blob).await.map_err(store_set_error)?;
-    let raw = blob.ok_or_else(not_found)?.read_all().await.map_err(store_set_error)?;
+    let mut raw = blob.ok_or_else(not_found)?.read_all().await.map_err(store_set_error)?;
+    if omits_bcc {
+        remove_bcc(&mut raw);
+    }
     let steps = if mailboxes.len() > 1 { 2 } else { 1 };
     let flags = match (flags, &to.guest) {
         (Some(flags), _) => flags,
@@ -134,4 +144,11 @@ async fn copy_email(
     let copy = to.create_email(names, copy).await?;
     to.train_appended(&copy);
     Ok((id, copy, steps))
+}
+
+fn remove_bcc(message: &mut Vec<u8>) {
+    let header_len: usize = parse_header_fields(message).map(|field| field.raw.len()).sum();
+    let kept = parse_header_fields(message).filter(|field| !field.has_name("Bcc"));
+    let kept: Vec<u8> = kept.flat_map(|field| field.raw).copied().collect();
+    message.splice(..header_len, kept);
 }

@@ -18,7 +18,7 @@ use mailrook_special_use::SpecialUseChange;
 use mailrook_store_api::{
     MailstoreCalls, OperationTracker,
     meta::PolicySubject,
-    shard::{AccountOperationCall, account_operation},
+    shard::{AccountOperationCall, MailboxRef, account_operation},
 };
 use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, Rights, SpecialUse};
 use serde_json::{Map, Value, json};
@@ -155,6 +155,16 @@ impl MailboxSetter<'_> {
             Err(error @ mailrook_store_api::StoreError::Unavailable(_)) => Err(store_error(error)),
             Err(error) => Ok(Err(store_set_error(error))),
         }
+    }
+
+    /// Finds the mailbox with this name. Fails, as for a missing right, if the user does not see it.
+    async fn find_by_name(&self, name: MailboxName) -> Outcome<Option<MailboxId>> {
+        let status = self.methods.store.status(self.account.id, MailboxRef::Name(name));
+        let found = status.await.map_err(store_error)?.map(|status| status.id);
+        let is_hidden = self.account.guest.is_some()
+            && found
+                .is_some_and(|id| self.tree.find(id).is_none() && !self.created.contains_key(&id));
+        Ok(if is_hidden { Err(forbidden()) } else { Ok(found) })
     }
 
     /// Reads the state after the call's changes.
@@ -397,7 +407,7 @@ impl MailboxSetter<'_> {
     async fn rename(&mut self, from: &MailboxName, to: &MailboxName) -> Outcome<()> {
         let rename = account_operation::rename_mailbox(from.clone(), to.clone());
         if let Err(error) = self.execute(rename).await? {
-            return Ok(Err(error));
+            return Ok(self.find_by_name(to.clone()).await?.and(Err(error)));
         }
         let mut subscribed = Vec::new();
         for node in &mut self.tree.nodes {

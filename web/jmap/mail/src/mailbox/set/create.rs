@@ -1,7 +1,7 @@
 //! Creation of mailboxes in `Mailbox/set`.
 
 use mailrook_jmap::{CallContext, Id, MethodError, SetError, SetErrorType};
-use mailrook_store_api::shard::{MailboxRef, NewMailbox, account_operation};
+use mailrook_store_api::shard::{NewMailbox, account_operation};
 use mailrook_types::{MailboxId, MailboxName, SpecialUse};
 use serde_json::{Map, Value, json};
 
@@ -131,17 +131,13 @@ impl MailboxSetter<'_> {
         name: MailboxName,
         error: SetError,
     ) -> Result<SetError, MethodError> {
-        let existing = self.methods.store.status(self.account.id, MailboxRef::Name(name));
-        let existing = existing.await.map_err(store_error)?;
-        let existing = existing.filter(|existing| {
-            self.account.guest.is_none()
-                || self.tree.find(existing.id).is_some()
-                || self.created.contains_key(&existing.id)
-        });
-        Ok(existing.map_or(error, |existing| {
-            SetError::new(SetErrorType::AlreadyExists, "a mailbox with this name already exists")
-                .with("existingId", json!(mailbox_id(existing.id)))
-        }))
+        let text = "a mailbox with this name already exists";
+        Ok(match self.find_by_name(name).await? {
+            Ok(Some(existing)) => SetError::new(SetErrorType::AlreadyExists, text)
+                .with("existingId", json!(mailbox_id(existing))),
+            Ok(None) => error,
+            Err(hidden) => hidden,
+        })
     }
 }
 

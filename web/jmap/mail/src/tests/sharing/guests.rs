@@ -114,6 +114,39 @@ async fn emails_are_copied_in_both_directions_with_the_permitted_keywords() {
 }
 
 #[tokio::test]
+async fn copy_can_omit_bcc_and_update_its_original() {
+    let rig = Rig::with_users().await;
+    rig.grant_bob("INBOX", "lrsw").await;
+    let rest = "Subject: a\r\n\r\nBcc: text\r\n";
+    let raw = format!("BCC: x@a.test,\r\n y@a.test\r\n{rest}");
+    rig.append("INBOX", &raw, 1, SystemFlags::NONE).await;
+    let own = rig.mailstore().status(BOB, MailboxRef::Name(name("INBOX")));
+    let own = own.await.unwrap().unwrap().id.to_string();
+    let arguments = json!({
+        "fromAccountId": "a1",
+        "accountId": "a2",
+        "create": {"k": {"id": "e1", "mailboxIds": {own: true}, "header:Bcc": null}},
+        "onSuccessUpdateOriginal": {"keywords/copied": true},
+    });
+    let copied = rig.ask(BOB, "Email/copy", arguments).await;
+    assert_eq!(copied["created"]["k"]["size"], rest.len());
+    let original = rig.ask(ALICE, "Email/get", json!({"ids": ["e1"]})).await;
+    assert_eq!(original["list"][0]["keywords"], json!({"copied": true}));
+}
+
+#[tokio::test]
+async fn name_of_a_hidden_mailbox_is_refused_like_a_missing_right() {
+    let rig = Rig::with_users().await;
+    rig.folder("Projects/Secret").await;
+    let parent = rig.grant_bob("Projects", "lrkx").await;
+    let open = rig.grant_bob("Projects/Open", "lrkx").await;
+    let create = json!({"create": {"k": {"name": "Secret", "parentId": parent}}});
+    let reply = rig.ask(BOB, "Mailbox/set", create).await;
+    assert_eq!(reply["notCreated"]["k"]["type"], "forbidden");
+    assert_eq!(rig.patch(BOB, "Mailbox/set", &open, json!({"name": "Secret"})).await, "forbidden");
+}
+
+#[tokio::test]
 async fn uploads_stay_with_the_user_and_blobs_with_their_mailbox() {
     let rig = Rig::with_users().await;
     let inbox = rig.grant_bob("INBOX", "lri").await;
