@@ -15,6 +15,7 @@ import { vault } from "../session/vault.ts";
 import { type Batch, type Connection, type Invocation, MethodError } from "./connection.ts";
 import { fetchOnce, SignedOut } from "./http.ts";
 import { apiRequest, postCalls } from "./post-calls.ts";
+import { seemsSentElsewhere } from "./sent-elsewhere.ts";
 import { type EntryStorage, readStored, writeStored } from "./storage.ts";
 import type { GetResponse, Id, NameSet } from "./types.ts";
 
@@ -199,13 +200,16 @@ export class Outbox {
     this.sendNext();
   }
 
-  /** True if a closed page sent the entry on unload, possibly too long ago for the server to deduplicate it. */
+  /**
+   * True if a closed page sent the entry on unload, possibly too long ago for the server to deduplicate it. Also true if
+   * another program seems to have sent the draft, which then stays for the composer to ask about.
+   */
   private async isSent({ id, draftId }: StoredEntry): Promise<boolean> {
     if (await takeSentNote(id).catch(() => false)) return true;
     if (!draftId) return false;
     const args = { ids: [draftId], properties: ["keywords"] };
     const { list } = await this.connection.call<GetResponse<{ keywords: NameSet }>>("Email/get", args);
-    return !list[0]?.keywords.$draft;
+    return !list[0]?.keywords.$draft || seemsSentElsewhere(this.connection, draftId);
   }
 
   private async sendEntry(waiting: Waiting): Promise<void> {

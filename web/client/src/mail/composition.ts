@@ -8,6 +8,7 @@ import { type Signal, signal } from "@preact/signals";
 import { type Invocation, MethodError } from "../jmap/connection.ts";
 import { SignedOut } from "../jmap/http.ts";
 import { Canceled, newId } from "../jmap/outbox.ts";
+import { seemsSentElsewhere } from "../jmap/sent-elsewhere.ts";
 import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
 import { attachmentBytesMax } from "./account-limits.ts";
 import { parseAddresses, withoutDuplicates } from "./addresses.ts";
@@ -130,6 +131,8 @@ export class Composition {
   private submission: Submission | null = null;
   /** True if an earlier page or session may have submitted the message. */
   private isSubmittedEarlier = false;
+  /** The order to send that an earlier page or session has left. */
+  private resumedOrder: SendOrder | null = null;
   /** Steps that undo the marks and the team's copy of a sent message. */
   private readonly undoSteps: (() => Promise<unknown>)[] = [];
   private removalId: string | null = null;
@@ -162,6 +165,7 @@ export class Composition {
     next.earlierIds.push(...stored.earlierIds);
     next.unanswered = stored.unanswered;
     next.sending = stored.sending;
+    next.resumedOrder = stored.sending;
     if (stored.isUnchanged) next.saveState.value = stored.emailId ? "saved" : "clean";
     else next.saveState.value = stored.sending?.plan ? "saved" : "changed";
     next.saving = next.recover().catch(() => {});
@@ -554,7 +558,12 @@ export class Composition {
       await Promise.all([this.saving, this.store.outbox.idle()]);
       const keywords = await this.keywordsOf(this.emailId);
       if (keywords && !keywords.$draft) return;
-    } else order.plan = await this.prepare(order);
+      await this.refuseIfSentElsewhere(order);
+    } else {
+      const plan = await this.prepare(order);
+      await this.refuseIfSentElsewhere(order, order.since);
+      order.plan = plan;
+    }
     await this.writeAhead();
     if (this.sending !== order) throw new Canceled();
     this.submission = new Submission(this.store.outbox, order.plan, order.id);
@@ -566,6 +575,13 @@ export class Composition {
       this.saveState.value = "changed";
       throw new DraftSuperseded();
     }
+  }
+
+  /** After a crash, the user may have sent the draft from another program. A new order is not checked. */
+  private async refuseIfSentElsewhere(order: SendOrder, sinceMs?: number): Promise<void> {
+    const { store, emailId, resumedOrder } = this;
+    if (order === resumedOrder && emailId && (await seemsSentElsewhere(store.connection, emailId, sinceMs)))
+      throw new DraftSuperseded();
   }
 
   /** Saves the draft that will be sent. */

@@ -3,7 +3,7 @@
 import { batch, type Signal, signal } from "@preact/signals";
 import type { App, Notice } from "../app.ts";
 import { SignedOut, unansweredSince } from "../jmap/http.ts";
-import type { Id } from "../jmap/types.ts";
+import type { Email, GetResponse, Id } from "../jmap/types.ts";
 import { Composition, type CompositionHost, type StoredDraft } from "../mail/composition.ts";
 import { notedKeys, writeNote } from "../mail/draft-notes.ts";
 import { emptyDraft, textToHtml } from "../mail/drafts.ts";
@@ -222,7 +222,7 @@ class Composers implements CompositionHost {
     const { id, uploads } = stored;
     const isLate = stored.sending !== null && Date.now() - stored.sending.since > RESUME_MS_MAX;
     // Once submitted, the message is on the server: in Sent, or else in Drafts.
-    if (isLate && stored.sending?.plan) return void this.local.write(id, null);
+    if (isLate && stored.sending?.plan) return void this.closeLateSend(stored).catch(() => {});
     const sending = isLate ? null : stored.sending;
     const composition = Composition.fromStored(
       this.app.store,
@@ -242,6 +242,15 @@ class Composers implements CompositionHost {
         .then((file) => (file ? composition.attach(file) : Promise.reject()))
         .catch((error) => error instanceof DOMException || this.warn(composition, t("attachmentFailed", { name })));
     }
+  }
+
+  private async closeLateSend({ id, emailId }: StoredDraft): Promise<void> {
+    const { connection, outbox } = this.app.store;
+    await outbox.idle();
+    const args = { ids: emailId ? [emailId] : [], properties: ["keywords"] };
+    const { list } = await connection.call<GetResponse<Email>>("Email/get", args);
+    if (list[0]?.keywords.$draft) this.app.notify(t("notSent", { reason: t("draftKept") }));
+    await this.local.write(id, null);
   }
 
   /** Sends or saves all messages. Resolves to false if one was refused. */

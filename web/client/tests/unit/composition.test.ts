@@ -224,6 +224,32 @@ test("an interrupted Send stops if another client has deleted the previous draft
   assert.deepEqual(server.sent, []);
 });
 
+test("an interrupted Send asks if another client has sent the message and left the draft", async () => {
+  for (const isSubmitted of [false, true]) {
+    const account = new TestAccount();
+    const { server } = account;
+    const { store, connection } = account.connect();
+    await store.refreshMailboxes();
+    const first = new Composition(store, [ANNA], { ...emptyDraft(ANNA), to: [ANNA] });
+    first.change({ subject: "one" });
+    await first.save();
+    const draftId = first.stored().emailId ?? "";
+    const plan = { identity: ANNA, recipients: [ANNA], email: { draftId, onSent: {}, onCanceled: {} } };
+    const sending = { id: "s", since: Date.now(), sendAt: null, plan: isSubmitted ? plan : null };
+    const copy = { mailboxIds: {}, keywords: {}, bodyValues: {}, from: [ANNA], to: [ANNA], subject: "one" };
+    await connection.call("Email/set", { create: { copy } });
+    const create = { s: { emailId: draftId, envelope: { mailFrom: {} } } };
+    const body = JSON.stringify({ methodCalls: [["EmailSubmission/set", { create }, "c0"]] });
+    const page = account.connect(isSubmitted ? [{ id: "s", body, notBefore: 0, draftId }] : []);
+    await page.store.refreshMailboxes();
+    const next = Composition.fromStored(page.store, [ANNA], { ...first.stored(), sending }, newHost());
+    await assert.rejects(next.send(), DraftSuperseded);
+    assert.equal(server.sent.length, 0);
+    await next.send();
+    assert.equal(server.sent.length, 1, "a second click sends it");
+  }
+});
+
 test("the user's own folder Scheduled is taken over only if it is empty", async () => {
   for (const isEmpty of [true, false]) {
     const { store } = await openDrafts();
