@@ -201,7 +201,7 @@ fn sieve_capabilities(methods: Arc<SieveMethods>) -> [JmapCapability; 3] {
             uri: FILTERS_CAPABILITY,
             properties: json!({}),
             account_properties: json!({}),
-            data_types: &["Forwarding", "SavedSearch", "Label"],
+            data_types: &["Forwarding", "SavedSearch", "SearchFolder", "Label"],
             polled_types: &["Forwarding"],
             methods,
         },

@@ -63,6 +63,7 @@ pub use prepared_message::{ParsedMessageDetail, PreparedMessage};
 pub use readback::Readback;
 pub use search_index::{CandidateFilter, SearchIndex, SearchIndexDump};
 pub use shared_tables::SharedTables;
+pub use thread_keys::strip_localized_prefixes;
 pub use transmission_begin::TransmissionBegin;
 pub use word_index::{
     AttachmentTexts, KeywordMatches, LocalWordIndex, MessageSet, WordMatches, WordReply,

@@ -55,6 +55,12 @@ pub(crate) fn derive_thread_keys(envelope: &Envelope, references: &[Box<[u8]>]) 
     distinct_thread_keys(pairs.map(|(id, subject)| thread_key(id, subject)))
 }
 
+/// Removes the reply and forward prefixes of other languages from a base subject (RFC 5256 §2.1).
+pub fn strip_localized_prefixes(base: String) -> String {
+    let stripped = successors(Some(base), |subject| without_localized_prefix(subject));
+    stripped.take(PREFIXES_MAX + 1).last().unwrap_or_default()
+}
+
 fn thread_key(id: &[u8], subject: &str) -> u64 {
     let mut hasher = blake3::Hasher::new_derive_key("mailrook thread key 1");
     hasher.update(&(id.len() as u64).to_le_bytes());

@@ -7,8 +7,8 @@ use unicode_normalization::char::{decompose_compatible, is_combining_mark};
 /// Mark that turns `и` into the separate letter `й`, which the Russian stemmer needs.
 const BREVE: char = '\u{306}';
 
-/// Folds a text.
-pub(crate) fn fold(text: &str) -> String {
+/// Folds a text: removes its case, accents and other optional marks.
+pub fn fold(text: &str) -> String {
     let mut folded = String::with_capacity(text.len());
     let mut folder = Folder::default();
     text.chars().for_each(|c| folder.push(c, &mut folded));

@@ -30,6 +30,7 @@ mod token;
 mod visible_text;
 
 pub use field::{Field, Fields};
+pub use folding::fold;
 pub use keyword::Keyword;
 pub use matcher::KeywordMatcher;
 pub use parts::{binary_parts, file_name};

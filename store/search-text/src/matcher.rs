@@ -41,6 +41,9 @@ impl KeywordMatcher {
             && !word.is_unspaced
         {
             matcher.sufficient.push(word_pattern(keyword, word));
+            matcher.phrase = Phrase::grouped_number(text).filter(|_| !keyword.is_quoted);
+            let groups = matcher.phrase.iter().flat_map(|phrase| phrase.tokens.chunks(1));
+            matcher.necessary = groups.flat_map(|group| run_patterns(fields, group)).collect();
         } else {
             matcher.add_phrase(keyword, tokens);
         }
@@ -127,7 +130,7 @@ impl KeywordMatcher {
             let joined = Chain::join(&tokens).filter(|_| !keyword.is_quoted);
             self.sufficient.extend(joined.map(|word| TermPattern::forms(self.fields, &word)));
         }
-        self.phrase = Some(Phrase { tokens, is_prefix });
+        self.phrase = Some(Phrase { tokens, is_prefix, is_spaced: false });
     }
 }
 

@@ -1,11 +1,14 @@
 //! Finds consecutive tokens in a text.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use crate::{
     term::is_digit,
     token::{Gap, Token, for_each_token},
 };
+
+/// Lengths of the numbers that are written in groups of three digits: thousands to trillions.
+const GROUPED_DIGITS: RangeInclusive<usize> = 4..=15;
 
 /// Tokens that must follow each other, with any punctuation or white space between words.
 #[derive(Clone, Debug)]
@@ -14,9 +17,21 @@ pub(crate) struct Phrase {
     pub(crate) tokens: Vec<Token>,
     /// True if the last word may be incomplete.
     pub(crate) is_prefix: bool,
+    /// True if only white space may separate the words.
+    pub(crate) is_spaced: bool,
 }
 
 impl Phrase {
+    /// Returns a number as SI and many languages write it, such as `88 321`; `None` for other text.
+    pub(crate) fn grouped_number(digits: &str) -> Option<Phrase> {
+        let is_number = GROUPED_DIGITS.contains(&digits.len()) && digits.chars().all(is_digit);
+        is_number.then(|| {
+            let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
+            let tokens = groups.map(|group| Token { text: group.into_owned(), ..Token::default() });
+            Phrase { tokens: tokens.collect(), is_prefix: false, is_spaced: true }
+        })
+    }
+
     /// Passes the position of each occurrence to `each`.
     pub(crate) fn find(&self, text: &str, each: &mut dyn FnMut(Range<usize>)) {
         // The start of each partial match, and the number of its tokens.
@@ -53,7 +68,7 @@ impl Phrase {
                     // `12.50` is not "12:50".
                     is_fraction(token)
                 } else {
-                    true
+                    !self.is_spaced || token.gap == Gap::Space
                 }
             })
     }

@@ -152,6 +152,14 @@ fn numbers_match_whole() {
 }
 
 #[test]
+fn numbers_are_found_without_their_spaces() {
+    check(
+        "88321 = Nr. 88 321 | 1234567 = 1\u{202f}234\u{a0}567 € | 1500 = 1 500,00
+        | 88321 ! 88:321 | 88321 ! 188 321 | 88321 ! 88 3210 | 88321 ! 321 or 88",
+    );
+}
+
+#[test]
 fn numbers_are_found_without_padding_prefix_or_cents() {
     check(
         "789 = INV-000789 | 789 = INV000789 | 789 ! 100789 | 1.2.3 = v1.2.3 | 1.2.3 ! v11.2.3

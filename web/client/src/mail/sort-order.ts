@@ -11,19 +11,22 @@ export function sortOf(order: SortOrder = "newest") {
     : [{ property: order, isAscending: order !== "size" }, byDate];
 }
 
-/** Close to the server's keys: the base subject of RFC 5256 §2.1, and the collation of RFC 5051. */
+const compareLetters = new Intl.Collator("en", { sensitivity: "base" }).compare;
+
+/** Close to the server's keys, with the commonest of its subject prefixes. */
 function keyOf(email: EmailSummary, order: SortOrder): string | number {
   if (order === "newest") return 0;
   if (order === "oldest") return email.receivedAt;
   if (order === "size") return -email.size;
   const text =
     order === "subject"
-      ? email.subject?.replace(/^(\s|(re|fwd?):|\[[^\]]*\])+/i, "")
+      ? email.subject?.replace(/^(\s|(re|fwd?|aw|wg|sv|vs|tr|rv|antw|odp) ?:|\[[^\]]*\])+/i, "")
       : email[order]?.[0]?.name || email[order]?.[0]?.email;
-  return (text ?? "").toUpperCase().normalize("NFKD");
+  return text ?? "";
 }
 
 export function compareEmails(a: EmailSummary, b: EmailSummary, order: SortOrder = "newest"): number {
   const [one, other] = [keyOf(a, order), keyOf(b, order)];
-  return one === other ? b.receivedAt.localeCompare(a.receivedAt) : one < other ? -1 : 1;
+  const difference = typeof one === "number" ? one - Number(other) : compareLetters(one, String(other));
+  return difference || b.receivedAt.localeCompare(a.receivedAt);
 }

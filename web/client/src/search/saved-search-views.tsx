@@ -4,13 +4,21 @@ import { t } from "../texts/index.ts";
 import { useApp } from "../ui/context.ts";
 import { Icon, IconButton } from "../ui/icons.tsx";
 import { SavedSearches } from "./saved-searches.ts";
+import { followFolders } from "./search-folders.ts";
 import { SearchLink } from "./search-link.tsx";
 
 /** Length of the query's start that is proposed as a name. */
 const PROPOSED_NAME_CHARS = 60;
 
 export function SavedSearchLinks({ onPick }: { onPick: () => void }) {
-  const searches = SavedSearches.of(useApp().connection);
+  const { connection, store, shared } = useApp();
+  const searches = SavedSearches.of(connection);
+  const paths = [store, ...shared.stores.value].map(({ mailboxes }) =>
+    mailboxes.value.map(({ id, name, parentId }) => [id, name, parentId]),
+  );
+  // A string, so that a refused rewrite is not repeated until something changes.
+  const inputs = JSON.stringify([searches.all.value, paths]);
+  useEffect(() => void followFolders(searches, store, shared.stores.peek()).catch(() => {}), [inputs]);
   // Changes are not pushed, but a user who has made one in another browser has left this window.
   useEffect(() => {
     const load = () => void searches.load().catch(() => {});

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { EmailSummary } from "../../src/jmap/types.ts";
 import { MergedList } from "../../src/mail/merged-list.ts";
 import { MessageList } from "../../src/mail/message-list.ts";
-import type { SortOrder } from "../../src/mail/sort-order.ts";
+import { compareEmails, type SortOrder } from "../../src/mail/sort-order.ts";
 import { TestAccount } from "./account.ts";
 
 const person = (name: string | null, email = "x@a.example") => [{ name, email }];
@@ -29,4 +30,10 @@ test("the offline cache and the results of several accounts follow each order", 
       assert.equal([0, 1, 2].map((row) => rows.at(row)?.email.id).join(""), ids, order);
     }
   }
+});
+
+test("subjects sort without strokes and localized prefixes", () => {
+  const emails = ["Zoo", "AW: Paris", "Øl", "Œuf", "Łódź"].map((subject) => ({ subject }) as EmailSummary);
+  const sorted = emails.sort((a, b) => compareEmails(a, b, "subject")).map(({ subject }) => subject);
+  assert.deepEqual(sorted, ["Łódź", "Œuf", "Øl", "AW: Paris", "Zoo"]);
 });

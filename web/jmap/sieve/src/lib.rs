@@ -37,13 +37,13 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 pub use blobs::ScriptBlobs;
-use records::{LABEL, SAVED_SEARCH};
+use records::{LABEL, SAVED_SEARCH, SEARCH_FOLDER};
 
 /// Capability of `SieveScript` (RFC 9661 §1.2.1).
 pub const SIEVE_CAPABILITY: &str = "urn:ietf:params:jmap:sieve";
 /// Capability of `VacationResponse` (RFC 8621 §1.3.3).
 pub const VACATION_CAPABILITY: &str = "urn:ietf:params:jmap:vacationresponse";
-/// Capability of `Forwarding`, `SavedSearch`, `Label` and `SieveScript/apply`.
+/// Capability of `Forwarding`, `SavedSearch`, `SearchFolder`, `Label` and `SieveScript/apply`.
 pub const FILTERS_CAPABILITY: &str = "urn:mailrook:jmap:filters";
 
 /// Dependencies of [`SieveMethods`].
@@ -60,7 +60,7 @@ pub struct SieveServices {
     pub blobs: Arc<MailMethods>,
 }
 
-/// Methods of `SieveScript`, `VacationResponse`, `Forwarding`, `SavedSearch` and `Label`.
+/// Methods of `SieveScript`, `VacationResponse`, `Forwarding`, `SavedSearch`, `SearchFolder` and `Label`.
 pub struct SieveMethods {
     services: SieveServices,
     namespaces: NamespaceCache,
@@ -144,6 +144,12 @@ impl Methods for SieveMethods {
                 }
                 "SavedSearch/set" => {
                     records::set(&SAVED_SEARCH, services, arguments, context).await
+                }
+                "SearchFolder/get" => {
+                    records::get(&SEARCH_FOLDER, services, arguments, context).await
+                }
+                "SearchFolder/set" => {
+                    records::set(&SEARCH_FOLDER, services, arguments, context).await
                 }
                 "Label/get" => records::get(&LABEL, services, arguments, context).await,
                 "Label/set" => records::set(&LABEL, services, arguments, context).await,

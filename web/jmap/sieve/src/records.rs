@@ -1,4 +1,4 @@
-//! `SavedSearch` and `Label`: Mailrook-specific JMAP data types whose properties are all text.
+//! `SavedSearch`, `SearchFolder` and `Label`: Mailrook's JMAP data types whose properties are all text.
 //!
 //! Each record is an account annotation (RFC 5464) that holds JSON. It is therefore moved, backed
 //! up and erased with the mail, and concurrent changes to different records cannot conflict.
@@ -43,6 +43,16 @@ pub(crate) const SAVED_SEARCH: RecordType = RecordType {
     key: None,
     records_max: 100,
     text_bytes_max: 4 << 10,
+};
+
+/// The mailboxes that folder names in those queries stand for, by which a query follows a rename.
+pub(crate) const SEARCH_FOLDER: RecordType = RecordType {
+    entry_prefix: "/private/vendor/mailrook/search-folders/",
+    plural: "folders in saved searches",
+    properties: &["name", "accountId", "mailboxId"],
+    key: Some("name"),
+    records_max: 200,
+    text_bytes_max: 255,
 };
 
 /// Display names and colours of keywords. They take less than a quarter of that space.

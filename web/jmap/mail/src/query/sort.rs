@@ -5,8 +5,9 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use mailrook_cache::Cache;
 use mailrook_jmap::{Comparator, MethodError, MethodErrorType};
 use mailrook_search::{SortField, collation_key, sort_text};
+use mailrook_search_text::fold;
 use mailrook_sizing::MemoryShare;
-use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError};
+use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError, strip_localized_prefixes};
 use mailrook_types::{AccountId, MessageId, ThreadId};
 
 use super::{
@@ -60,24 +61,38 @@ enum SortKey {
 /// Sort properties that come from a message's stored details, and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum DetailKey {
-    From,
-    To,
-    Subject,
+    From(Collation),
+    To(Collation),
+    Subject(Collation),
     SentAt,
+}
+
+/// Order of texts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Collation {
+    /// The default: `Ø` is an `O`, and `AW:` is ignored like `Re:`.
+    Natural,
+    /// RFC 5051, as in IMAP.
+    Casemap,
 }
 
 impl DetailKey {
     fn bytes(self, detail: &ParsedMessageDetail, candidate: &Candidate) -> Box<[u8]> {
-        let field = match self {
-            DetailKey::From => SortField::DisplayFrom,
-            DetailKey::To => SortField::DisplayTo,
-            DetailKey::Subject => SortField::Subject,
+        let (field, collation) = match self {
+            DetailKey::From(collation) => (SortField::DisplayFrom, collation),
+            DetailKey::To(collation) => (SortField::DisplayTo, collation),
+            DetailKey::Subject(collation) => (SortField::Subject, collation),
             DetailKey::SentAt => {
                 let sent = detail.sent.map_or(candidate.row.received, |sent| sent.at);
                 return ordered(sent.0).into();
             }
         };
-        let mut key = collation_key(&sort_text(field, &detail.envelope));
+        let text = sort_text(field, &detail.envelope);
+        let mut key = collation_key(&match (collation, self) {
+            (Collation::Casemap, _) => text,
+            (Collation::Natural, DetailKey::Subject(_)) => fold(&strip_localized_prefixes(text)),
+            (Collation::Natural, _) => fold(&text),
+        });
         key.truncate(TEXT_BYTES_MAX);
         // The terminator must sort before every character.
         key.iter_mut().for_each(|byte| *byte = (*byte).max(1));
@@ -147,12 +162,16 @@ impl EmailOrder {
         {
             return unsupported(format!("unsupported collation \"{collation}\""));
         }
+        let collation = match comparator.collation {
+            Some(_) => Collation::Casemap,
+            None => Collation::Natural,
+        };
         Ok(match &*comparator.property {
             "receivedAt" => SortKey::Received,
             "size" => SortKey::Size,
-            "from" => SortKey::Detail(DetailKey::From),
-            "to" => SortKey::Detail(DetailKey::To),
-            "subject" => SortKey::Detail(DetailKey::Subject),
+            "from" => SortKey::Detail(DetailKey::From(collation)),
+            "to" => SortKey::Detail(DetailKey::To(collation)),
+            "subject" => SortKey::Detail(DetailKey::Subject(collation)),
             "sentAt" => SortKey::Detail(DetailKey::SentAt),
             // aerc sends only the keyword, without the property.
             "hasKeyword" | "" => SortKey::Keyword(keyword()?),

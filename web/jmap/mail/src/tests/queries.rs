@@ -175,6 +175,21 @@ async fn each_order() {
 }
 
 #[tokio::test]
+async fn default_collation_ignores_strokes_and_localized_prefixes() {
+    let rig = Rig::new().await;
+    for (second, subject) in (1..).zip(["Zoo", "AW: Paris", "Øl", "Œuf", "Łódź"]) {
+        let raw = format!("Subject: {subject}\r\n\r\n");
+        rig.append("INBOX", &raw, second, SystemFlags::NONE).await;
+    }
+    let sorted = async |collation: Value| {
+        let sort = json!([{"property": "subject", "collation": collation}]);
+        find(&rig, json!({"sort": sort})).await
+    };
+    assert_eq!(sorted(Value::Null).await, "ŁódźŒufØlAW: ParisZoo");
+    assert!(sorted(json!("i;ascii-casemap")).await.starts_with("AW: ParisZoo"));
+}
+
+#[tokio::test]
 async fn windows() {
     let rig = filled().await;
     let all = rig.query(json!({})).await;

@@ -51,3 +51,15 @@ async fn keyword_has_one_label_apart_from_saved_searches() {
     assert_eq!(rig.call("Label/get", json!({})).await["list"], expected);
     assert_eq!(list(&rig).await, json!([]));
 }
+
+#[tokio::test]
+async fn folder_name_stands_for_one_mailbox() {
+    let rig = Rig::new().await;
+    for (key, mailbox) in [(1, "m1"), (2, "m2")] {
+        let folder = json!({"name": "travel", "accountId": "a1", "mailboxId": mailbox});
+        rig.call_as(key, "SearchFolder/set", json!({"create": {"new": folder}})).await;
+    }
+    let folders = rig.call("SearchFolder/get", json!({})).await;
+    assert_eq!(folders["list"].as_array().unwrap().len(), 1);
+    assert_eq!(folders["list"][0]["mailboxId"], "m2");
+}

@@ -233,6 +233,8 @@ async fn shared_account_exposes_nothing() {
         ("VacationResponse/set", json!({})),
         ("SavedSearch/get", json!({})),
         ("SavedSearch/set", json!({})),
+        ("SearchFolder/get", json!({})),
+        ("SearchFolder/set", json!({})),
         ("Label/get", json!({})),
         ("Label/set", json!({})),
         ("Forwarding/get", json!({})),
