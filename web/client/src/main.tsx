@@ -108,7 +108,10 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   signOnFailure = undefined;
   const stop = app.start();
   listenForKeys(app, stop);
-  followLifetime(app.connection.session.mailrookBrowser, stop);
+  followLifetime(app.connection.session.mailrookBrowser, stop, (isImminent) => {
+    if (isImminent) app.notify(t("idleSoon"));
+    else if (app.notice.peek()?.text === t("idleSoon")) app.dismiss();
+  });
   if (!hasKeptMail) await Promise.race([loaded, sleep(ROWS_WAIT_MS_MAX)]);
   await sleep(DRAWING_MS);
   if (app.isStopped) return;

@@ -22,6 +22,10 @@ const ROMAN = Object.entries({
 });
 const ROMAN_MAX = 3_999;
 
+/** Hebrew numerals: the letters for 1 to 9, 10 to 90, and 100 to 400. */
+const HEBREW = "אבגדהוזחטיכלמנסעפצקרשת";
+const HEBREW_MAX = 999;
+
 /** The counter style that the element itself declares; empty if there is none. */
 export function listStyleOf(element: HTMLElement): string {
   const type = element.getAttribute("type") ?? "";
@@ -29,7 +33,7 @@ export function listStyleOf(element: HTMLElement): string {
   return declared || (LIST_STYLES.get(type) ?? type.toLowerCase().match(/^(disc|circle|square|none)$/)?.[0] ?? "");
 }
 
-/** The marker of an item, such as `iv.`. Scripts other than Latin get decimal numbers. */
+/** The marker of an item, such as `iv.`. Scripts other than Latin and Hebrew get decimal numbers. */
 export function markerOf(number: number, style: string): string {
   if (style === "none") return "";
   if (style.startsWith('"')) return style.slice(1, -1).trim();
@@ -37,6 +41,7 @@ export function markerOf(number: number, style: string): string {
   let text = String(number).padStart(style === "decimal-leading-zero" ? 2 : 1, "0");
   if (number > 0 && style.endsWith("alpha")) text = letters(number);
   if (number > 0 && number <= ROMAN_MAX && style.endsWith("roman")) text = roman(number);
+  if (number > 0 && number <= HEBREW_MAX && style === "hebrew") text = hebrew(number);
   return `${style.startsWith("upper") ? text.toUpperCase() : text}.`;
 }
 
@@ -58,6 +63,14 @@ function letters(number: number): string {
 function roman(number: number): string {
   const [digits, value = 0] = ROMAN.find(([, value]) => value <= number) ?? [];
   return digits ? digits + roman(number - value) : "";
+}
+
+/** 15 and 16 are written as 9 + 6 and 9 + 7 (https://www.w3.org/TR/css-counter-styles-3/#hebrew). */
+function hebrew(number: number): string {
+  if (number === 15 || number === 16) return hebrew(9) + hebrew(number - 9);
+  const letterValue = (index: number) => ((index % 9) + 1) * 10 ** Math.floor(index / 9);
+  const index = [...HEBREW].findLastIndex((_, at) => letterValue(at) <= number);
+  return index < 0 ? "" : HEBREW.charAt(index) + hebrew(number - letterValue(index));
 }
 
 function romanValue(text: string): number {

@@ -15,6 +15,9 @@ const TICK_MS = 1_000;
 /** Reports of input within one idle timeout: one a minute by default. */
 const REPORTS_MAX = 30;
 
+/** Time before the idle sign-out from which the user is warned, unless the timeout is very short. */
+const WARNING_MS = 60_000;
+
 export let isTemporary = false;
 
 tabs.addEventListener("message", ({ data }) => {
@@ -51,8 +54,15 @@ export async function isAbandoned(facts: BrowserFacts | undefined): Promise<bool
   return !(await navigator.locks.query()).held?.some(({ name }) => name === OPEN_LOCK);
 }
 
-/** Reports the user's input to the server, and signs out without it, also during an outage. */
-export function followLifetime(facts: BrowserFacts | undefined, stop: AbortSignal): void {
+/**
+ * Reports the user's input to the server, and signs out without it, also during an outage. `warn` is told every second
+ * whether that is imminent.
+ */
+export function followLifetime(
+  facts: BrowserFacts | undefined,
+  stop: AbortSignal,
+  warn: (isImminent: boolean) => void,
+): void {
   const stopped = new Promise((resolve) => stop.addEventListener("abort", resolve));
   void navigator.locks.request(OPEN_LOCK, { mode: "shared" }, () => stop.aborted || stopped);
   isTemporary = facts?.isTemporary ?? false;
@@ -66,6 +76,7 @@ export function followLifetime(facts: BrowserFacts | undefined, stop: AbortSigna
     const now = Date.now();
     const latest = Math.max(inputAt, readStored(localStorage, INPUT_KEY, 0));
     if (now - latest >= timeoutMs) return signOut("idle");
+    warn(latest + timeoutMs - now <= Math.min(WARNING_MS, timeoutMs / 4));
     writeStored(localStorage, INPUT_KEY, Math.min(latest, now));
     writeStored(localStorage, OPEN_KEY, now);
     const isLate = now - reportedAt > timeoutMs / 2;

@@ -383,6 +383,19 @@ test("a quoted message covers nothing beside the text that is written", async ()
   await page.getByRole("link", { name: "Inbox" }).click({ trial: true });
 });
 
+/** Checks that a long text in these elements would not be cut short. */
+async function expectWrapping(selector: string): Promise<void> {
+  const overflows = await page.locator(selector).evaluateAll((elements) =>
+    elements.map((element) => {
+      const added = element.appendChild(document.createTextNode(" Donaudampfschifffahrt".repeat(4)));
+      const overflow = element.scrollWidth > element.clientWidth + 1;
+      added.remove();
+      return overflow;
+    }),
+  );
+  assert.deepEqual([...new Set(overflows)], [false], selector);
+}
+
 test("screen readers and keyboards find their way in every view, light and dark", async () => {
   await expectAccessibleInBothThemes(page);
   await page.keyboard.press("j");
@@ -404,9 +417,11 @@ test("screen readers and keyboards find their way in every view, light and dark"
   await page.locator(".help").waitFor({ state: "detached" });
   await page.setViewportSize({ width: 360, height: 700 });
   await expectAccessibleInBothThemes(page);
+  await expectWrapping(".list-title h1");
   await page.locator(".row-subject").first().click();
   await page.locator(".answers").waitFor();
   await expectAccessibleInBothThemes(page);
+  await expectWrapping(".message-head > strong, .conversation > .toolbar .action > span");
   await page.context().clearCookies();
   await page.reload();
   await page.getByLabel("Password").waitFor();

@@ -33,11 +33,11 @@ test("a search finds a renamed label by both names", () => {
   assert.equal(replaceLabel("hr -label:hr label:(x OR HR) keyword:HR", "hr", "L"), "hr -L label:(x OR L) L");
 });
 
-test("a keyword in modified UTF-7 stays encoded until its label is renamed", (context) => {
+test("a keyword in modified UTF-7 is decoded, and its label can be renamed", (context) => {
   const [keyword, before] = ["b&apw-ro", definitions.value];
   context.after(() => (definitions.value = before));
-  // In lower case, "Büro" (B&APw-ro) and "Bʜro" (B&Apw-ro) are the same keyword.
-  assert.equal(labelName(keyword), keyword);
+  const keywords = [keyword, "&auia8w-d&axo-", "&beaemaqxbd4eqgqw-", "r&d-team", "q&amp-a"];
+  assert.deepEqual(keywords.map(labelName), ["büro", "łódź", "работа", "r&d-team", "q&amp-a"]);
   assert.ok(isLabelQuery(labelTerm(keyword), keyword));
   definitions.value = [{ keyword, name: "Büro", color: "none" }];
   assert.equal(keywordFor("büro", [keyword]), keyword);
@@ -68,4 +68,11 @@ test("a rule adds a label, and loses only that action when the label is deleted"
   }
   const star: Action = { type: "star" };
   assert.deepEqual(withoutLabel({ ...rule, actions: [label, star] }, "hr"), { ...rule, actions: [star] });
+});
+
+test("Thunderbird's built-in tags are labels", () => {
+  const labels = labelsOf([{ keywords: { $label1: true, $label4: true, $seen: true } }]);
+  assert.deepEqual(labels.map(labelName), ["Important", "To do"]);
+  assert.equal(keywordFor("important", labels), "$label1");
+  assert.deepEqual(new Query(labelTerm("$label1"), []).filter, { hasKeyword: "$label1" });
 });

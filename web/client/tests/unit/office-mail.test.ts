@@ -5,6 +5,7 @@ import type { Email, Identity } from "../../src/jmap/types.ts";
 import { Composition } from "../../src/mail/composition.ts";
 import { findRecipients, loadContacts } from "../../src/mail/contacts.ts";
 import { emptyDraft, isAttachmentForgotten } from "../../src/mail/drafts.ts";
+import { markerOf } from "../../src/mail/list-markers.ts";
 import { MessageList } from "../../src/mail/message-list.ts";
 import { textBlocks } from "../../src/mail/plain-text.ts";
 import { forTemplate, withCurrentSignature, withoutSignature } from "../../src/mail/template-signature.ts";
@@ -154,4 +155,9 @@ test("recipients are suggested at once after sending, and found in Sent beyond i
   assert.ok(await isKnown(late));
   await composition.cancel();
   assert.ok(!(await isKnown(late)));
+});
+
+test("a Hebrew list keeps its numerals in plain text", () => {
+  const markers = [1, 11, 15, 116, 900].map((number) => markerOf(number, "hebrew"));
+  assert.deepEqual(markers, ["א.", "יא.", "טו.", "קטז.", "תתק."]);
 });

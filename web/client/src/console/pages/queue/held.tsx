@@ -23,7 +23,7 @@ import { hasRole } from "../parts/scope.ts";
 import { isJournalReport, QueueButtons, queueAction } from "./changes.tsx";
 import { QUEUE_FILTERS } from "./filter.ts";
 import {
-  fetchJobs,
+  fetchJobsByAge,
   formatAge,
   holdDetails,
   holdText,
@@ -33,6 +33,7 @@ import {
   REASON_NAMES,
   recipientsOf,
 } from "./jobs.ts";
+import type { AgeCursor } from "./newest-first.ts";
 
 const FILTERS = QUEUE_FILTERS.filter(({ name }) => name !== "state");
 
@@ -107,7 +108,7 @@ function Quarantine({ query }: { query: URLSearchParams }) {
           empty="No matching mail is held."
           columns={columns(setPreviewed)}
           deps={[String(query)]}
-          fetchPage={(after?: string) => fetchJobs(query, after)}
+          fetchPage={(after?: AgeCursor | string) => fetchJobsByAge(query, after)}
           select={
             mayChange
               ? {

@@ -5,6 +5,10 @@ import { PAGE_ROWS } from "../parts/lists.ts";
 import { unreachedText } from "../parts/notices.tsx";
 import { hasRole } from "../parts/scope.ts";
 import { queueFilter } from "./filter.ts";
+import { type AgeCursor, newestFirst } from "./newest-first.ts";
+
+/** The most jobs that the server lists at once. */
+const JOBS_LISTED_MAX = 500;
 
 /** A job with its subject, which is empty if the message has none, and missing if it could not be read. */
 export type ListedJob = QueuedJobInfo & { subject?: string };
@@ -39,9 +43,26 @@ export function holdText(job: QueuedJobInfo): string {
 
 export async function fetchJobs(query: URLSearchParams, after?: string): Promise<RowPage<ListedJob, string>> {
   const { queued, next, unreached } = await call("queue-list", { filter: queueFilter(query), after, limit: PAGE_ROWS });
-  const subjects = await readSubjects([...new Set(queued.map(messageId))]);
-  const rows = queued.map((job) => ({ ...job, subject: subjects.get(messageId(job)) }));
-  return { rows, next, incomplete: unreachedText(unreached) };
+  return { rows: await withSubjects(queued), next, incomplete: unreachedText(unreached) };
+}
+
+/** Like {@link fetchJobs}, but newest first, unless there are too many jobs. */
+export async function fetchJobsByAge(
+  query: URLSearchParams,
+  cursor?: AgeCursor | string,
+): Promise<RowPage<ListedJob, AgeCursor | string>> {
+  if (typeof cursor === "string") return fetchJobs(query, cursor);
+  const list = (after?: string) => call("queue-list", { filter: queueFilter(query), after, limit: JOBS_LISTED_MAX });
+  const sorted = await newestFirst(list, cursor);
+  if (!sorted) return fetchJobs(query);
+  const rows = await withSubjects(sorted.queued.slice(0, PAGE_ROWS));
+  const next = sorted.queued.length > PAGE_ROWS ? rows.at(-1) : null;
+  return { rows, next: next ?? null, incomplete: unreachedText(sorted.unreached) };
+}
+
+async function withSubjects(jobs: QueuedJobInfo[]): Promise<ListedJob[]> {
+  const subjects = await readSubjects([...new Set(jobs.map(messageId))]);
+  return jobs.map((job) => ({ ...job, subject: subjects.get(messageId(job)) }));
 }
 
 async function readSubjects(ids: string[]): Promise<Map<string, string>> {
