@@ -29,7 +29,12 @@ operations! {
         }
 
         /// Removes an alias domain with its DKIM keys.
-        DomainAliasRemove { alias: Domain } => {
+        DomainAliasRemove {
+            alias: Domain,
+            /// True to proceed although rules, settings or shared scripts still name the domain.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            force: bool,
+        } => {
             operation: write "domain-alias-remove" in Domains;
             call: domain_alias_remove -> DomainAliasChange;
             reply: DomainAlias(alias) => alias;

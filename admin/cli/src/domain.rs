@@ -173,7 +173,7 @@ fn add(domain: &Domain, if_missing: IfMissing, context: &Context) -> Result<(), 
 
 fn remove(domain: &Domain, yes: bool, context: &Context) -> Result<(), CliError> {
     if all(context)?.iter().any(|known| known.domain == *domain && known.alias_of.is_some()) {
-        return domain_alias::remove(domain.clone(), yes, context);
+        return domain_alias::remove(domain.clone(), false, yes, context);
     }
     let settings = domain_settings(domain.clone(), context)?;
     let effects = settings_removal(&settings);

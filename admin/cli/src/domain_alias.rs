@@ -43,6 +43,9 @@ pub enum Command {
         /// Name of the alias domain
         #[arg(value_parser = parse_domain)]
         alias: Domain,
+        /// Proceed although rules, settings or shared Sieve scripts still name the domain
+        #[arg(long)]
+        force: bool,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -73,7 +76,7 @@ pub struct RenameArguments {
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::Add { alias, domain, .. } => add(alias, domain, context),
-        Command::Remove { alias, yes } => remove(alias, yes, context),
+        Command::Remove { alias, force, yes } => remove(alias, force, yes, context),
         Command::List => list(context),
     }
 }
@@ -93,13 +96,18 @@ fn add(alias: Domain, domain: Domain, context: &Context) -> Result<(), CliError>
 }
 
 /// Removes an alias domain.
-pub(super) fn remove(alias: Domain, yes: bool, context: &Context) -> Result<(), CliError> {
+pub(super) fn remove(
+    alias: Domain,
+    force: bool,
+    yes: bool,
+    context: &Context,
+) -> Result<(), CliError> {
     if !yes {
         confirm::confirm(&format!(
             "Stop accepting mail and logins for {alias}, and permanently delete its DKIM keys?"
         ))?;
     }
-    let change = context.send(LifecycleRequest::domain_alias_remove(alias))?;
+    let change = context.send(LifecycleRequest::domain_alias_remove(alias, force))?;
     warn(&change.warnings, context);
     context.output.print(&change, || {
         format!(

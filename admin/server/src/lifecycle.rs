@@ -5,6 +5,7 @@ mod address_holds;
 mod bindings;
 mod disabled_forwardings;
 mod domain_rename;
+mod domain_uses;
 mod former_addresses;
 mod forwarding_sweep;
 mod forwardings;
@@ -44,8 +45,8 @@ impl RequestHandler {
             LifecycleRequest::DomainAliasAdd { alias, domain } => {
                 LifecycleReply::DomainAlias(self.add_alias_domain(alias, domain).await?)
             }
-            LifecycleRequest::DomainAliasRemove { alias } => {
-                LifecycleReply::DomainAlias(self.remove_alias_domain(alias).await?)
+            LifecycleRequest::DomainAliasRemove { alias, force } => {
+                LifecycleReply::DomainAlias(self.remove_alias_domain(alias, force).await?)
             }
             LifecycleRequest::DomainRenamePlan { from, to } => {
                 LifecycleReply::DomainRenamePlan(self.plan_domain_rename(&from, &to).await?)
@@ -106,13 +107,17 @@ impl RequestHandler {
         })
     }
 
-    async fn remove_alias_domain(&self, alias: Domain) -> Result<DomainAliasChange, AdminError> {
+    async fn remove_alias_domain(
+        &self,
+        alias: Domain,
+        force: bool,
+    ) -> Result<DomainAliasChange, AdminError> {
         let Some(domain) = self.require_domain_record(&alias).await?.alias_of else {
             return Err(AdminError::Refused(format!(
                 "{alias} is not an alias domain; see `mailrook domain alias list`"
             )));
         };
-        let warnings = self.retarget_forwardings(&alias).await?;
+        let warnings = self.prepare_alias_removal(&alias, force).await?;
         self.remove_domain(alias.clone()).await?;
         Ok(DomainAliasChange { alias, domain, changed: true, warnings })
     }

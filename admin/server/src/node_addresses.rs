@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_auth::BoundSetting;
-use mailrook_config::{Config, SmtpClientConfig};
+use mailrook_config::{Config, RewriteConfig, SmtpClientConfig};
 use mailrook_namespaces::BindingWindow;
 use mailrook_policies::{self as policies, Policy};
 use mailrook_store_api::{
@@ -47,6 +47,9 @@ pub struct NodeAddresses {
     /// `[[smtp_client]]`, which is not published.
     #[serde(skip)]
     pub smtp_clients: Vec<SmtpClientConfig>,
+    /// `[[rewrite]]`, which is not published.
+    #[serde(skip)]
+    pub rewrites: Vec<RewriteConfig>,
 }
 
 impl Policy for NodeAddresses {
@@ -73,6 +76,7 @@ impl NodeAddresses {
             rewritten: Vec::from_iter(rewritten),
             named: config.named_addresses(),
             smtp_clients: config.smtp_client.clone(),
+            rewrites: config.rewrite.clone(),
         }
     }
 
@@ -128,6 +132,7 @@ impl RequestHandler {
         }
         let (directory, mut own) = (&*self.directory, self.host.site_addresses());
         own.smtp_clients.clear();
+        own.rewrites.clear();
         // An oversized record would leave the masters unpublished.
         let mut bytes = 0;
         own.rewritten.retain(|address| {

@@ -120,11 +120,16 @@ pub trait ServerHost: Send + Sync + 'static {
             rewritten: Vec::new(),
             named: Vec::new(),
             smtp_clients: Vec::new(),
+            rewrites: Vec::new(),
         }
     }
     /// True if this node offers SCRAM to clients.
     fn offers_scram(&self) -> bool {
         false
+    }
+    /// Returns the table `[quota]`.
+    fn quota_config(&self) -> mailrook_config::QuotaConfig {
+        mailrook_config::QuotaConfig::default()
     }
     /// Returns `login.default_domain`.
     fn login_domain(&self) -> Option<Domain> {
@@ -239,7 +244,7 @@ impl RequestHandler {
             AdminRequest::DomainAdd { domain, .. } => self.add_domain(domain).await,
             AdminRequest::DomainList { after, limit } => self.domains(after, limit).await,
             AdminRequest::DomainRemove { domain } => {
-                Box::pin(self.retarget_forwardings(&domain)).await?;
+                Box::pin(self.prepare_alias_removal(&domain, false)).await?;
                 self.remove_domain(domain).await
             }
             AdminRequest::DomainCatchAll { domain, target } => {

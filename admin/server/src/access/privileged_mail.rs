@@ -1,11 +1,12 @@
 //! Paths that the mail of privileged addresses takes: through aliases, catch-alls, the postmaster's
-//! fallback, forwarding and Sieve redirects.
+//! fallback, `[[rewrite]]` rules, forwarding and Sieve redirects.
 //!
 //! Forwarding has no index by target, so the paths are followed from their start. They include unused
 //! addresses, because whoever creates one receives the mail.
 
 use std::collections::{HashMap, HashSet, hash_map::Entry};
 
+use mailrook_config::{RewriteConfig, RewriteScope};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{RecipientResolution, SETTING_ABUSE, SETTING_POSTMASTER, meta_list, meta_query},
@@ -53,6 +54,8 @@ struct PathSearch<'a> {
     aliases: HashMap<Domain, DomainAliases>,
     /// Domains whose Sieve scripts were followed.
     script_domains: HashSet<Domain>,
+    /// Rules that rewrite recipients.
+    rewrites: Vec<RewriteConfig>,
 }
 
 /// Aliases of one domain, by folded address.
@@ -75,11 +78,14 @@ impl ScopedHandler<'_> {
         let copied_to = self.handler.sieve.shared_redirects(None).await?;
         sources.extend(copied_to.into_iter().map(|to| (to, Privilege::SiteScript)));
         sources.sort_by_key(|(_, privilege)| *privilege);
+        let mut rewrites = self.handler.host.site_addresses().rewrites;
+        rewrites.retain(|rule| rule.of.contains(&RewriteScope::Recipients));
         let mut search = PathSearch {
             scoped: self,
             found: PrivilegedMail::default(),
             aliases: HashMap::new(),
             script_domains: HashSet::new(),
+            rewrites,
         };
         for (address, privilege) in sources {
             // Only an account can log in, so a master's address without one has no mail to protect.
@@ -110,10 +116,24 @@ impl PathSearch<'_> {
                 entry.insert(privilege);
                 let subaddresses = &self.aliases_of(&address.domain).await?.subaddresses;
                 pending.extend(subaddresses.get(&address).into_iter().flatten().cloned());
+                pending.extend(self.rewritten(&address).await?);
                 pending.extend(self.next_hops(address, privilege).await?);
             }
         }
         Ok(())
+    }
+
+    /// Lists the addresses to which the names of a folded address are rewritten.
+    async fn rewritten(&self, address: &Address) -> Result<Vec<Address>, AdminError> {
+        if self.rewrites.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names = self.scoped.handler.address_in_all_domains(address).await?;
+        let rewrite = |name: &Address| {
+            let rule = self.rewrites.iter().find(|rule| rule.from.matches(name))?;
+            Some(rule.to.apply_to(name))
+        };
+        Ok(names.iter().filter_map(rewrite).collect())
     }
 
     /// Resolves a folded address by one step, in the order that the directory uses.

@@ -114,10 +114,12 @@ impl Forwardings {
 impl RequestHandler {
     /// Moves the forwarding targets in an alias domain to its primary domain. After the removal of
     /// the alias domain, that mail would leave the cluster. Returns notes for the administrator.
-    /// Scripts are not rewritten, so a redirect into the domain is a reason to refuse.
-    pub(crate) async fn retarget_forwardings(
+    /// Scripts are not rewritten, so a redirect into the domain is a reason to refuse. So is any
+    /// other use of the domain, unless `force` is set.
+    pub(crate) async fn prepare_alias_removal(
         &self,
         alias: &Domain,
+        force: bool,
     ) -> Result<Vec<String>, AdminError> {
         let primary = self.directory.canonical_domain(alias).await?;
         if primary == *alias {
@@ -140,7 +142,14 @@ impl RequestHandler {
                 redirects.join("\n")
             )));
         }
-        let mut notes = Vec::new();
+        let mut notes = self.describe_domain_uses(alias).await?;
+        if !force && !notes.is_empty() {
+            return Err(AdminError::Refused(format!(
+                "{alias} was not removed, because it is still in use; change these to {primary}, or \
+                 run `mailrook domain alias remove {alias} --force`:\n{}",
+                notes.join("\n")
+            )));
+        }
         for (record, onward) in search.found {
             let mut forwarding = Forwarding {
                 targets: onward.forwarding.targets,

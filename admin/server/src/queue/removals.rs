@@ -30,9 +30,9 @@ impl RequestHandler {
     ) -> Result<(), AdminError> {
         match request {
             AdminRequest::DomainRemove { domain }
-            | AdminRequest::Lifecycle(LifecycleRequest::DomainAliasRemove { alias: domain }) => {
-                self.check_queue_of_domain(domain).await
-            }
+            | AdminRequest::Lifecycle(LifecycleRequest::DomainAliasRemove {
+                alias: domain, ..
+            }) => self.check_queue_of_domain(domain).await,
             AdminRequest::AccountRemove { address, .. } => {
                 self.check_queue_of_account(address).await
             }

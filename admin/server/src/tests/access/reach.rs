@@ -50,6 +50,7 @@ impl Site {
             rewritten: Vec::new(),
             named: Vec::new(),
             smtp_clients: Vec::new(),
+            rewrites: Vec::new(),
         };
         let put = policies::put(NodeAddresses::key(node), &published);
         let changed = policies::change(&*self.handler.directory, vec![put]).await;
@@ -379,5 +380,36 @@ async fn alias_domain_is_not_removed_while_scripts_redirect_into_it() {
             let cause = format!("of {owner} redirects to {target}");
             assert!(refusal.contains(&cause), "{refusal}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn alias_domain_in_use_is_removed_only_by_force() {
+    let site = Box::pin(Site::new()).await;
+    site.configure("[local]\nmail_to = 'user@alias.own.test'");
+    for (owner, named) in [("other.test", "Alias.own.test"), ("own.test", "x.alias.own.test")] {
+        let script = STANDARD.encode(format!("if address :domain \"to\" \"{named}\" {{ keep; }}"));
+        site.run("sieve-put", json!({"owner": owner, "name": "before", "script": script})).await;
+    }
+    let uses = ["a Sieve script of other.test", "the setting local.mail_to"]
+        .map(|user| format!("{user} names alias.own.test"));
+    for (id, field) in [("lifecycle/domain-alias-remove", "alias"), ("domain-remove", "domain")] {
+        let removal = site.try_run(id, json!({field: "alias.own.test"})).await;
+        let refusal = removal.unwrap_err().to_string();
+        assert!(refusal.ends_with(&format!(":\n{}", uses.join("\n"))), "{refusal}");
+    }
+    let forced = json!({"alias": "alias.own.test", "force": true});
+    site.run("lifecycle/domain-alias-remove", forced).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rewrite_of_a_privileged_address_protects_its_target() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    let rule = |from, of| format!("[[rewrite]]\nfrom = '{from}'\nto = '{PEER}'\nof = ['{of}']");
+    caller.site.configure(&rule("admin@own.test", "senders"));
+    caller.assert_manageable(PEER).await;
+    for from in ["admin@own.test", "@alias.own.test"] {
+        caller.site.configure(&rule(from, "recipients"));
+        caller.assert_protected(PEER, "has access to the mail of").await;
     }
 }

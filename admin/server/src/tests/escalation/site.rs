@@ -106,6 +106,7 @@ impl Site {
                 rewritten: Vec::new(),
                 named: Vec::new(),
                 smtp_clients: Vec::new(),
+                rewrites: Vec::new(),
             };
             let change = policies::put(NodeAddresses::key("m2"), &node);
             let changed = policies::change(&*site.store, vec![change]).await;

@@ -182,11 +182,12 @@ function addAliasDomain(domain: string): Action {
 function removeAliasDomain(alias: string): Action {
   return {
     title: "Remove alias domain",
-    plan: () =>
+    fields: [{ name: "force", label: "Even if rules or settings still name it", type: "checkbox" }],
+    plan: (form) =>
       plan({
         effect: `Stops accepting mail and logins for ${alias}, and permanently deletes its DKIM keys.`,
-        command: ["domain", "alias", "remove", alias],
-        run: () => call("lifecycle/domain-alias-remove", { alias }),
+        command: ["domain", "alias", "remove", alias, ...(form.flag("force") ? ["--force"] : [])],
+        run: () => call("lifecycle/domain-alias-remove", { alias, force: form.flag("force") || undefined }),
         result: (reply) => (
           <Outcome
             text={`Removed ${alias}. Delete its DNS records.`}
