@@ -1,16 +1,16 @@
 //! Origin of an account's disabled state, and the suspension of its remote forwarding.
 //!
-//! The record exists from [`Feature::Disablement`](mailrook_types::Feature::Disablement) on, and
+//! The record exists from [`Feature::Disablement`] on, and
 //! counts only while its account is disabled. An account that was disabled below that level has
-//! none: its forwarding works, and it ranks as disabled by the site.
+//! none: once the level has risen, it counts as disabled by the site, with its forwarding suspended.
 //!
 //! *Architecture Invariant:* this crate does not decide who is disabled. The admin handler and the
 //! LDAP sync do.
 
 use mailrook_meta::{AccountRecord, DirectoryEdit, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_policies::{self as policies, Policy, Stored};
-use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_types::AccountId;
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_query};
+use mailrook_types::{AccountId, Feature};
 use serde::{Deserialize, Serialize};
 
 /// Authority that disabled an account, in ascending rank.
@@ -41,9 +41,9 @@ impl Policy for Disablement {
 }
 
 impl Disablement {
-    /// Effective state of a disabled account without a record.
+    /// Effective state of a disabled account without a record, from [`Feature::Disablement`] on.
     pub const UNRECORDED: Disablement =
-        Disablement { by: DisabledBy::Site, suspends_forwarding: false, suspends_scripts: false };
+        Disablement { by: DisabledBy::Site, suspends_forwarding: true, suspends_scripts: true };
 
     /// Returns the state of an enabled account once `by` has disabled it.
     pub fn new(by: DisabledBy) -> Disablement {
@@ -59,7 +59,7 @@ impl Disablement {
     ) -> Disablement {
         match (account.enabled, stored) {
             (true, _) => Disablement::new(by),
-            (false, None) => Disablement::new(Disablement::UNRECORDED.by),
+            (false, None) => Disablement::UNRECORDED,
             (false, Some(stored)) => Disablement { by: stored.by.max(by), ..stored },
         }
     }
@@ -81,6 +81,19 @@ impl Disablement {
         }
     }
 
+    /// Reads the state of a disabled account; `None` below [`Feature::Disablement`], where nothing
+    /// could resume its forwarding.
+    pub async fn in_force(
+        directory: &dyn AccountDirectory,
+        account: AccountId,
+    ) -> Result<Option<Disablement>, StoreError> {
+        if let Some(stored) = Disablement::fetch(directory, account).await? {
+            return Ok(Some(stored.value));
+        }
+        let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
+        Ok((level >= Feature::Disablement.level()).then_some(Disablement::UNRECORDED))
+    }
+
     /// Returns the kind and value for the `policies` of [`DirectoryEdit::AddAccount`].
     pub fn initial_policy(by: DisabledBy) -> (PolicyKind, Vec<u8>) {
         let value = serde_json::to_vec(&Disablement::new(by));
@@ -90,7 +103,7 @@ impl Disablement {
 }
 
 /// Builds the edits that disable an enabled account. `has_level` is true if the cluster is at
-/// [`Feature::Disablement`](mailrook_types::Feature::Disablement).
+/// [`Feature::Disablement`].
 pub fn disable_edits(account: AccountId, by: DisabledBy, has_level: bool) -> Vec<DirectoryEdit> {
     let record = policies::put(Disablement::key(account), &Disablement::new(by));
     let enabled = false;

@@ -66,7 +66,8 @@ pub struct AccountInfo {
     pub id: String,
     pub shard: u32,
     pub enabled: bool,
-    /// Authority that disabled the account, if recorded. Only in replies to `account-show`.
+    /// Authority that disabled the account; the site, if that was below feature level 14.
+    /// Only in replies to `account-show`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disabled_by: Option<DisablingAuthority>,
     /// True if the account's domain is suspended, which refuses logins even if `enabled` is set.

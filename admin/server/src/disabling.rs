@@ -92,7 +92,7 @@ impl RequestHandler {
         }
     }
 
-    /// Returns the authority that disabled an account; `None` if it is enabled or has no record.
+    /// Returns the authority that disabled an account; `None` if it is enabled, or below the level.
     pub(crate) async fn disabled_by(
         &self,
         record: &AccountRecord,
@@ -105,7 +105,7 @@ impl RequestHandler {
         }))
     }
 
-    /// Reads the record of a disabled account; `None` if it is enabled or has no record.
+    /// Reads the state of a disabled account; `None` if it is enabled, or below the level.
     pub(crate) async fn disablement(
         &self,
         record: &AccountRecord,
@@ -113,8 +113,7 @@ impl RequestHandler {
         if record.enabled {
             return Ok(None);
         }
-        let stored = Disablement::fetch(&*self.directory, record.id).await?;
-        Ok(stored.map(|stored| stored.value))
+        Ok(Disablement::in_force(&*self.directory, record.id).await?)
     }
 
     /// Records that `by` disables the account.
@@ -145,7 +144,7 @@ impl RequestHandler {
             )));
         }
         let after = |record: &AccountRecord, stored: Option<Disablement>| {
-            let stored = stored.unwrap_or(Disablement::new(Disablement::UNRECORDED.by));
+            let stored = stored.unwrap_or(Disablement::UNRECORDED);
             (!record.enabled).then_some(Disablement { suspends_forwarding: true, ..stored })
         };
         self.update_disablement(account, &after).await?;
@@ -154,11 +153,9 @@ impl RequestHandler {
 
     /// Lets a disabled account use the forwarding that an administrator has just set. Returns
     /// false if that changes nothing.
-    ///
-    /// An account without a record gets none: it would mark the user's scripts as approved too.
     pub(crate) async fn resume_forwarding(&self, account: AccountId) -> Result<bool, AdminError> {
         let after = |record: &AccountRecord, stored: Option<Disablement>| {
-            let stored = stored.filter(|_| !record.enabled)?;
+            let stored = (!record.enabled).then(|| stored.unwrap_or(Disablement::UNRECORDED))?;
             Some(Disablement { suspends_forwarding: false, ..stored })
         };
         self.update_disablement(account, &after).await
@@ -168,7 +165,7 @@ impl RequestHandler {
     /// Returns false if that changes nothing.
     pub(crate) async fn resume_scripts(&self, account: AccountId) -> Result<bool, AdminError> {
         let after = |record: &AccountRecord, stored: Option<Disablement>| {
-            let stored = stored.filter(|_| !record.enabled)?;
+            let stored = (!record.enabled).then(|| stored.unwrap_or(Disablement::UNRECORDED))?;
             Some(Disablement { suspends_scripts: false, ..stored })
         };
         self.update_disablement(account, &after).await
@@ -187,10 +184,10 @@ impl RequestHandler {
         let Some(record) = directory.account_by_id(account).await? else {
             return Ok(None);
         };
-        let stored = Disablement::fetch(directory, account).await?;
+        let state = self.disablement(&record).await?;
         let cause = if is_suspended(directory, &record.address.domain).await? {
             "the domain is suspended"
-        } else if !record.enabled && stored.is_some_and(|of| of.value.suspends_forwarding) {
+        } else if state.is_some_and(|of| of.suspends_forwarding) {
             "the account is disabled"
         } else {
             return Ok(None);

@@ -1,12 +1,12 @@
-//! Disabled accounts whose remote forwarding has never been suspended: those that were disabled
-//! below the feature level that records it.
+//! Disabled accounts with remote forwarding about which nobody has decided: those that were
+//! disabled below the feature level that records it.
 
 use std::time::Duration;
 
 use mailrook_admin_api::{Finding, Severity};
 use mailrook_disablement::Disablement;
 use mailrook_store_api::meta::{AccountRecord, RecipientResolution};
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, Feature};
 use tokio::time::timeout;
 
 use crate::request_handler::{AdminError, PAGE, RequestHandler};
@@ -20,7 +20,7 @@ const REPORTED_MAX: usize = 50;
 const CHECK: &str = "forwarding";
 
 impl RequestHandler {
-    /// Reports the disabled accounts of a domain that still send mail out of the site.
+    /// Reports the disabled accounts of a domain that forward, or did until the level rose.
     pub(crate) async fn examine_disabled_forwardings(&self, domain: &Domain) -> Vec<Finding> {
         let mut findings = Vec::new();
         let search = self.find_disabled_forwardings(domain, &mut findings);
@@ -89,12 +89,16 @@ impl RequestHandler {
         let mut targets = onward.forwarding.targets;
         targets.extend(onward.redirects.into_iter().map(|(_, target)| target));
         let user = &record.address;
+        let is_suspended = self.mailstore.has_feature(Feature::Disablement).await?;
         Ok(self.first_remote(&targets).await?.map(|target| {
-            let found = format!("{user} is disabled, but still forwards its mail to {target}.");
+            let found = match is_suspended {
+                true => format!("{user} is disabled, so it no longer forwards to {target}."),
+                false => format!("{user} is disabled, but still forwards its mail to {target}."),
+            };
             let advice = format!(
-                "`mailrook account disable {user}` suspends this, after any pending `mailrook \
-                 cluster upgrade`. To keep it, disable the account, then set the forwarding or \
-                 activate the script again."
+                "After any pending `mailrook cluster upgrade`, confirm the suspension with \
+                 `mailrook account disable {user}`, or end it by setting the forwarding or \
+                 activating the script again."
             );
             Finding::new(Severity::Warning, CHECK, &user.domain, found).with_advice(advice)
         }))

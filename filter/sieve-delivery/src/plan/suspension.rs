@@ -27,8 +27,9 @@ impl Planner<'_> {
         if record.is_none_or(|record| record.enabled) {
             return Ok(None);
         }
-        let stored = Disablement::fetch(directory, account).await?;
-        let state = stored.map_or(Disablement::UNRECORDED, |stored| stored.value);
+        let Some(state) = Disablement::in_force(directory, account).await? else {
+            return Ok(None);
+        };
         let script = self.chain.scripts.get(action.chain_index);
         let suspends = match script.and_then(|script| script.setting) {
             Some(Setting::Forwarding) => state.suspends_forwarding,

@@ -70,7 +70,7 @@ async fn record_suspends_forwarding_and_scripts_separately() {
         (false, Some(record(true, true)), &[][..]),
         (false, Some(record(false, true)), &[HOME]),
         (false, Some(record(true, false)), &[COPY]),
-        (false, None, &[COPY, HOME]),
+        (false, None, &[]),
         (true, Some(record(true, true)), &[COPY, HOME]),
     ] {
         let rig = Rig::new().await;

@@ -112,7 +112,7 @@ async fn enabling_in_ldap_resumes_forwarding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disable_below_the_level_is_reported_and_not_changed() {
+async fn disable_below_the_level_suspends_forwarding_once_it_rises() {
     let (site, role) = (Site::new(false).await, domain_role());
     site.cluster.set_level(Feature::Disablement.level() - 1);
     site.run(set_enabled(false)).await;
@@ -120,32 +120,28 @@ async fn disable_below_the_level_is_reported_and_not_changed() {
     site.run(set_enabled(false)).await;
 
     site.cluster.set_level(Feature::Disablement.level());
-    assert_eq!(site.exits(1).await, USERS_EXITS);
-    let found = "ann@a.test is disabled, but still forwards its mail to forwarding@far.test.";
+    assert_eq!(site.exits(1).await, NONE);
+    let found = "ann@a.test is disabled, so it no longer forwards to forwarding@far.test.";
     assert_eq!(site.reported().await, [found]);
+    let shown = site.run(json!({"command": "account-show", "address": ANN})).await;
+    assert_eq!(shown["account"]["disabled_by"], "site");
     let remove = json!({"command": "account-remove", "address": ANN});
     assert!(site.run_as(&role, remove).await.is_err());
     assert!(site.run_as(&role, set_enabled(true)).await.is_err());
 
     site.run_as(&role, set_enabled(false)).await.unwrap();
-    assert_eq!(site.exits(2).await, NONE);
     assert_eq!(site.reported().await, NONE);
     assert!(site.run_as(&role, set_enabled(true)).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn disable_below_the_level_stays_reported_after_an_administrators_change() {
-    let activate = json!({"command": "sieve-activate", "address": ANN, "name": "out"});
-    for change in [forward_to("operator@site.test"), activate] {
-        let site = Site::new(false).await;
-        site.cluster.set_level(Feature::Disablement.level() - 1);
-        site.run(set_enabled(false)).await;
-        site.cluster.set_level(Feature::Disablement.level());
-        site.run(change.clone()).await;
-        assert_eq!(site.reported().await.len(), 1, "{change}");
-        site.run(set_enabled(false)).await;
-        assert_eq!(site.exits(1).await, NONE, "{change}");
-    }
+async fn disable_below_the_level_resumes_only_what_an_administrator_sets() {
+    let site = Site::new(false).await;
+    site.cluster.set_level(Feature::Disablement.level() - 1);
+    site.run(set_enabled(false)).await;
+    site.cluster.set_level(Feature::Disablement.level());
+    site.run(forward_to("successor@far.test")).await;
+    assert_eq!(site.exits(1).await, ["successor"]);
 }
 
 #[tokio::test(start_paused = true)]
