@@ -683,3 +683,28 @@ fn connection() -> ClientConnection {
         shutdown: ShutdownSignal::never(),
     }
 }
+
+#[tokio::test]
+async fn unknown_user_is_the_same_in_an_alias_domain() {
+    let mut site = Site::new().await;
+    site.services.throttle = crate::tests::logins().throttle;
+    let [alias, primary] = ["b.test", "a.test"].map(|name| Domain::parse(name).unwrap());
+    change(&site.cluster, MetaCommand::AddDomainAlias { alias, primary }).await;
+    let mut salts = Vec::new();
+    for name in ["nobody@a.test", "nobody@b.test"] {
+        let first = format!("n,,n={name},r=abcdefghijklmnop");
+        let start = LoginDriver::start("SCRAM-SHA-256", Some(first.as_bytes()), site.context(Smtp));
+        let (_, LoginStep::Challenge(challenge)) = start.await else { panic!("{name}") };
+        salts.push(String::from_utf8(challenge).unwrap().split_once(",s=").unwrap().1.to_owned());
+    }
+    assert_eq!(salts[0], salts[1]);
+    for n in 0..=LoginThrottleSettings::default().account_failures_without_delay {
+        let ip = Some(IpAddr::from([10, 1, n as u8, 1]));
+        let context = LoginContext { ip, ..site.context(Smtp) };
+        let step = LoginDriver::with_password(b"nobody@b.test", b"guess", context).await;
+        assert_eq!(outcome(step).map(drop), Err(Credentials));
+    }
+    let own = LoginNameHash::from_name("nobody@a.test");
+    let next = LoginAttemptFacts::at(IpAddr::from([192, 0, 2, 7])).with_account(own);
+    assert!(!site.services.throttle.delay(next).is_zero());
+}

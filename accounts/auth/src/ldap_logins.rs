@@ -106,6 +106,8 @@ pub struct LdapLogins {
     checks: Mutex<HashMap<CheckKey, Shared<BoxFuture<'static, LdapVerdict>>>>,
     /// Time of the last LDAP request, if it failed.
     failed_at: Mutex<Option<Instant>>,
+    /// Duration of the last bind that LDAP refused, to which all failed logins are padded.
+    refusal_time: Mutex<Duration>,
     /// Limits the node to one bind at a time while LDAP is down.
     probe: Arc<tokio::sync::Mutex<()>>,
     /// Number of last good passwords that LDAP has refused since it accepted any password, and the
@@ -229,6 +231,7 @@ impl LdapLogins {
             cache: Mutex::default(),
             checks: Mutex::default(),
             failed_at: Mutex::default(),
+            refusal_time: Mutex::default(),
             probe: Arc::default(),
             refused_users: Mutex::default(),
             unlisted_users: Mutex::default(),
@@ -238,6 +241,11 @@ impl LdapLogins {
 
     pub(crate) fn stats(&self) -> LdapLoginStats {
         *self.stats.lock()
+    }
+
+    /// Returns the time that LDAP has last taken to refuse a password.
+    pub(crate) fn refusal_time(&self) -> Duration {
+        *self.refusal_time.lock()
     }
 
     /// True if this node's last LDAP request was recent and failed.
@@ -401,6 +409,7 @@ impl LdapLogins {
     /// Binds and records the result. Returns `None` if LDAP does not respond.
     async fn bind(self: Arc<LdapLogins>, mut bind: NotedBind) -> Option<LdapVerdict> {
         let (mut key, mut hash) = (bind.check.key, bind.hash);
+        let started = Instant::now();
         let outcome = {
             let password = String::from_utf8_lossy(bind.check.password.as_sent());
             let answer = self.source.authenticate(&bind.check.entry, &password);
@@ -411,6 +420,9 @@ impl LdapLogins {
         };
         let verdict = outcome.filter(|outcome| *outcome != BindVerdict::TimedOut);
         *self.failed_at.lock() = verdict.is_none().then(Instant::now);
+        if verdict.is_some_and(|verdict| verdict != BindVerdict::Accepted) {
+            *self.refusal_time.lock() = started.elapsed();
+        }
         drop(bind.probe.take());
         self.stats.lock().count_bind(outcome);
         if let Some(verdict) = verdict {
@@ -421,7 +433,8 @@ impl LdapLogins {
         let mut renewed = None;
         if verdict == Some(BindVerdict::Accepted) {
             *self.refused_users.lock() = None;
-            let renewal = self.renew_if_changed(&bind.check, hash, &bind.hashing).await;
+            let is_new = bind.state.has_other_last_good(&hash);
+            let renewal = self.renew_if_changed(&bind.check, hash, is_new, &bind.hashing).await;
             renewed = renewal.unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot check whether an LDAP password has changed");
                 None

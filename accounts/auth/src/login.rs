@@ -185,6 +185,8 @@ pub struct LoginDriver {
     protocol: &'static str,
     /// Login name sent by the client, once known.
     user: Option<Box<str>>,
+    /// Login name in its primary domain, if the client has named an alias domain.
+    canonical_user: Option<Box<str>>,
     /// User that a master user wants to log in as.
     acts_as: Option<Box<str>>,
     /// True once the client has sent a plaintext password that is not in the cache.
@@ -301,6 +303,7 @@ impl LoginDriver {
             scope: place.scope,
             protocol: refused_login_log::protocol(place.scope),
             user: None,
+            canonical_user: None,
             acts_as: None,
             has_plaintext: false,
             looked_up_at: None,
@@ -378,7 +381,8 @@ impl LoginDriver {
                             let (passwords, known) = found.unzip();
                             self.known_passwords = known.unwrap_or_default();
                             self.account = account;
-                            self.exchange.provide_credentials(passwords)
+                            self.exchange
+                                .provide_credentials_as(self.canonical_user.as_deref(), passwords)
                         }
                         Err(failure) => return LoginStep::Failed(failure),
                     }
@@ -448,8 +452,16 @@ impl LoginDriver {
             let suspended = is_suspended(directory, &own.domain).await;
             self.is_suspended = suspended.map_err(|error| log_unavailable(&error))?;
         }
-        // Guesses under the user's names in alias domains count together.
+        if let Ok(typed) = Address::parse(name)
+            && own.is_none_or(|own| own.domain != typed.domain)
+        {
+            let canonical = directory.canonical_address(&typed).await;
+            let canonical = canonical.map_err(|error| log_unavailable(&error))?;
+            self.canonical_user = (canonical != typed).then(|| canonical.to_string().into());
+        }
+        // Guesses under a name in all its alias domains count together, whether or not it exists.
         let own = own.map(|address| login_name_hash(&address.to_string()));
+        let own = own.or_else(|| self.canonical_user.as_deref().map(login_name_hash));
         if let Some(own) = own.filter(|own| *own != login_name_hash(name)) {
             self.update_attempt(|attempt| attempt.with_account(own));
             self.wait_for_throttle(logins).await;
@@ -655,7 +667,7 @@ impl LoginDriver {
             if verdict.is_ok() {
                 self.record_failure(SaslFailure::Credentials, logins);
             }
-            self.pad_failure().await;
+            self.pad_failure(logins).await;
         }
         verdict
     }

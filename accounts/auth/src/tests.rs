@@ -54,6 +54,7 @@ impl AccountDirectory for One {
             (_, MetaQuery::Setting(_)) => Ok(MetaAnswer::Setting(None)),
             (_, MetaQuery::Policies { .. }) => Ok(MetaAnswer::Policies(Vec::new())),
             (_, MetaQuery::ClusterSettings) => Ok(MetaAnswer::ClusterSettings(Default::default())),
+            (_, MetaQuery::CanonicalAddress(address)) => Ok(MetaAnswer::Address(address)),
             (_, other) => panic!("{other:?}"),
         };
         Box::pin(async move { answer })

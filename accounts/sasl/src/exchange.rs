@@ -385,6 +385,16 @@ impl SaslExchange {
     /// Continues with the passwords from the directory; `None` if the user does not exist or may
     /// not log in here.
     pub fn provide_credentials(&mut self, found: Option<AccountPasswords>) -> SaslStep {
+        self.provide_credentials_as(None, found)
+    }
+
+    /// Like [`SaslExchange::provide_credentials`], for a login name that stands for `canonical`. The
+    /// two must get the same fake salt, as they would a real one.
+    pub fn provide_credentials_as(
+        &mut self,
+        canonical: Option<&str>,
+        found: Option<AccountPasswords>,
+    ) -> SaslStep {
         let exists = found.is_some();
         let found = found.filter(|credentials| !credentials.verifiers.is_empty());
         match mem::replace(&mut self.state, State::Over) {
@@ -403,7 +413,8 @@ impl SaslExchange {
                 SaslStep::Check(PasswordCheck::new(password, found, fake_salt))
             }
             State::ScramCredentials(first) => {
-                let fake_salt = self.context.fake_salts.salt(&first.names.authcid);
+                let fake_salt =
+                    self.context.fake_salts.salt(canonical.unwrap_or(&first.names.authcid));
                 match ServerFirst::new(first, found, fake_salt) {
                     Ok(server_first) => {
                         let challenge = server_first.message.clone().into_bytes();

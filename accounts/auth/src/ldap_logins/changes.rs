@@ -1,6 +1,6 @@
 //! Detects that a password was changed in LDAP.
 //!
-//! The last good password cannot serve for this: it is forgotten when LDAP refuses it, and expires
+//! The last good password is not enough for this: it is forgotten when LDAP refuses it, and expires
 //! long before a browser session does. A second row per account therefore keeps a fingerprint of
 //! the password with which the open sessions have logged in. Only the node with the account's
 //! pending bind writes that row.
@@ -48,11 +48,13 @@ pub(super) struct Renewal {
 
 impl LdapLogins {
     /// Ends the account's sessions if they have logged in with another password than the one that
-    /// LDAP has just accepted. After an error, the next accepted bind tries again.
+    /// LDAP has just accepted. After an error, the next accepted bind tries again. `is_new` is true
+    /// if the last good password shows the change, which a missing or equal fingerprint would hide.
     pub(super) async fn renew_if_changed(
         &self,
         check: &LdapCheck,
         hash: SlowHash,
+        is_new: bool,
         hashing: &BlockingPool,
     ) -> Result<Option<Renewal>, StoreError> {
         if !self.can_renew_passwords().await? {
@@ -68,7 +70,7 @@ impl LdapLogins {
             renewals: stored.map(|row| row.renewals).unwrap_or_default(),
             written: now,
         };
-        if stored.is_some_and(|stored| stored.fingerprint != row.fingerprint) {
+        if is_new || stored.is_some_and(|stored| stored.fingerprint != row.fingerprint) {
             if row.renewals.try_spend(now) {
                 return self.renew(check, row, hashing).await;
             }

@@ -115,6 +115,11 @@ impl PasswordState {
         self.last_good.is_some_and(|good| good.hash == *hash)
     }
 
+    /// True if LDAP is known to have accepted another password last.
+    pub(super) fn has_other_last_good(&self, hash: &SlowHash) -> bool {
+        self.last_good.is_some_and(|good| good.hash != *hash)
+    }
+
     /// Decides how to check a password. Previously rejected passwords may use half of the
     /// failed-bind limit, and new ones from unfamiliar networks all but one attempt. Neither a
     /// device with an old password nor an attacker can therefore keep the user from trying a new

@@ -139,14 +139,13 @@ impl LoginDriver {
             log_unavailable(&"the account is synced, but this node has no [ldap] section");
             return LdapVerdict::LdapDown;
         };
-        let is_familiar = (self.attempt).is_none_or(|at| logins.throttle.is_familiar(at));
         let check = self.ldap_credential().and_then(|(_, known)| {
             Some(LdapCheck {
                 key: self.ldap_key(password, logins)?,
                 credential: known.clone(),
                 entry: EntryId(known.ldap_id()?.to_owned()),
                 password: password.clone(),
-                is_familiar: is_familiar && self.trial.is_none(),
+                is_familiar: self.is_familiar(logins) && self.trial.is_none(),
                 is_retry,
             })
         });
@@ -154,6 +153,11 @@ impl LoginDriver {
             Some(check) => ldap.check(check, &logins.hashing.for_client(self.client())).await,
             None => LdapVerdict::Unavailable,
         }
+    }
+
+    /// True if the user has logged in from the client's network before.
+    fn is_familiar(&self, logins: &LoginServices) -> bool {
+        self.attempt.is_none_or(|at| logins.throttle.is_familiar(at))
     }
 
     fn apply_ldap_verdict(
@@ -197,17 +201,20 @@ impl LoginDriver {
         }
         (self.is_logged, self.is_counted) = (true, true);
         match verdict {
+            // Only a synced account has a limit, so a stranger must not be able to tell it.
+            LdapVerdict::Limited if !self.is_familiar(logins) => Ok(PasswordVerdict::WRONG),
             // The password may be right, so the client must not ask for another.
             LdapVerdict::LdapDown | LdapVerdict::Limited => Err(LoginFailure::Unavailable),
             _ => Ok(PasswordVerdict::WRONG),
         }
     }
 
-    /// Delays a failure until a whole number of seconds after the lookup. This hides the duration
-    /// of a bind, which would reveal that the user exists.
-    pub(super) async fn pad_failure(&self) {
-        if let Some(start) = self.looked_up_at {
-            sleep_until(start + Duration::from_secs(start.elapsed().as_secs() + 1)).await;
+    /// Delays a failure until a whole number of seconds after the lookup, and for as long as LDAP
+    /// takes to refuse. This hides the duration of a bind, which would reveal that the user exists.
+    pub(super) async fn pad_failure(&self, logins: &LoginServices) {
+        if let (Some(start), Some(ldap)) = (self.looked_up_at, logins.foreign_passwords.ldap()) {
+            let spent = start.elapsed().max(ldap.refusal_time());
+            sleep_until(start + Duration::from_secs(spent.as_secs() + 1)).await;
         }
     }
 

@@ -202,3 +202,17 @@ async fn refusal_of_many_good_passwords_is_reported_until_one_is_accepted() {
     assert_eq!(node.log_in("first").await, Ok(()));
     assert_eq!(refused(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn change_is_detected_without_a_fingerprint() {
+    use crate::ldap_logins::changes::{SESSION_PASSWORDS, session_key};
+
+    let site = Site::new().await;
+    let node = site.node();
+    let old = session(&node, "first").await;
+    let key = session_key(site.record(ANN).await.id);
+    SESSION_PASSWORDS.delete(&key).apply(&site.cluster).await.unwrap();
+    site.source.set_password("id-ann", "second");
+    session(&node, "second").await;
+    assert!(!is_open(&site, &old).await);
+}

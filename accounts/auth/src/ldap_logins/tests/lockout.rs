@@ -46,15 +46,13 @@ async fn refused_password_that_becomes_right_works_after_a_minute() {
     assert_eq!(node.log_in("second").await, Ok(()));
 }
 
-/// Tries six passwords at once from a foreign network. Only `sent` are refused; the rest are deferred.
-async fn spray(nodes: &[Node], round: u32, sent: usize) {
+/// Tries six passwords at once from a foreign network. Those beyond the limit fail like the others.
+async fn spray(nodes: &[Node], round: u32) {
     let guesses = nodes.iter().cycle().zip(0..6).map(|(node, n)| async move {
         let guess = format!("guess {round} {n}");
         opened(node.step(Imap, [203, 0, 113, 9], ANN, &guess).await)
     });
-    let results = join_all(guesses).await;
-    let count = |failure| results.iter().filter(|one| **one == Err(failure)).count();
-    assert_eq!((count(Credentials), count(Unavailable)), (sent, 6 - sent));
+    assert!(join_all(guesses).await.iter().all(|one| *one == Err(Credentials)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -62,13 +60,13 @@ async fn spraying_is_bounded_and_keeps_no_user_out() {
     let site = Site::new().await;
     let nodes = [site.node(), site.node()];
     assert_eq!(nodes[0].log_in("first").await, Ok(()));
-    spray(&nodes, 0, 3).await;
+    spray(&nodes, 0).await;
     sleep(5 * MINUTE).await;
-    spray(&nodes, 1, 0).await;
+    spray(&nodes, 1).await;
     assert_eq!(site.source.failed_binds(), 3);
     // The last good password is sent, and its success resets the count.
     assert_eq!(nodes[1].log_in("first").await, Ok(()));
-    spray(&nodes, 2, 3).await;
+    spray(&nodes, 2).await;
     assert_eq!(site.source.failed_binds(), 6);
 
     site.source.set_password("id-ann", "second");
@@ -81,9 +79,9 @@ async fn spraying_is_bounded_and_keeps_no_user_out() {
 async fn limit_ends_after_a_window_without_failed_binds() {
     let site = Site::new().await;
     let nodes = [site.node()];
-    spray(&nodes, 0, 3).await;
+    spray(&nodes, 0).await;
     sleep(site.settings.failed_binds_window - MINUTE).await;
-    assert_eq!(nodes[0].log_in("first").await, Err(Unavailable));
+    assert_eq!(nodes[0].log_in("first").await, Err(Credentials));
     assert_eq!(nodes[0].logins("limited"), 4);
     sleep(MINUTE).await;
     assert_eq!(nodes[0].log_in("first").await, Ok(()));
@@ -94,7 +92,7 @@ async fn without_a_limit_guesses_do_not_delay_the_first_login() {
     let mut site = Site::new().await;
     site.settings.failed_binds_max = 0;
     let nodes = [site.node()];
-    spray(&nodes, 0, 6).await;
+    spray(&nodes, 0).await;
     assert_eq!(nodes[0].log_in("first").await, Ok(()));
 }
 
@@ -133,4 +131,16 @@ async fn trial_login_states_the_wait_after_a_refusal() {
     assert!(cause.ends_with("try again in a minute"), "{cause}");
     sleep(MINUTE).await;
     assert!(trial.run("first").await.result.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_server_delays_unknown_users_too() {
+    let site = Site::new().await;
+    let node = site.node();
+    site.source.set_delay(Duration::from_millis(2500));
+    for user in [ANN, "nobody@a.test"] {
+        let started = tokio::time::Instant::now();
+        assert_eq!(node.open(user, "wrong").await, Err(Credentials));
+        assert!(started.elapsed() >= Duration::from_secs(3), "{user}");
+    }
 }
