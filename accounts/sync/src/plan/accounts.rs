@@ -41,8 +41,10 @@ impl<'a> Planner<'a> {
     fn update_account(&mut self, entry: &Entry<'a>, account: &Account) {
         let record = &account.record;
         let stored = account.link.as_ref().map(|link| &link.value);
-        let before = stored.filter(|link| link.id == entry.id);
-        let mut link = before.cloned().unwrap_or_else(|| Link::to(entry.id));
+        // The account of a vanished entry, which a recreated user adopts.
+        let is_relinked = account.entry_id().is_some_and(|id| id != entry.id);
+        let before = stored.filter(|link| is_relinked || link.id == entry.id);
+        let mut link = Link { id: entry.id.to_owned(), ..before.cloned().unwrap_or_default() };
         let mut step = Step::of(entry);
         let owner = PolicySubject::Account(record.id);
         step.expect_link(owner.clone(), account.link.as_ref());
@@ -50,7 +52,7 @@ impl<'a> Planner<'a> {
         // An offboarded account gets its LDAP password back only if `--adopt` names it.
         let has_password = record.ldap_id().is_some();
         let is_named = entry.user.is_some() && self.adoption.names(&record.address);
-        let adopts = !has_password && (stored.is_none() || is_named);
+        let adopts = is_relinked || (!has_password && (stored.is_none() || is_named));
         let stays_disabled = entry.stays_disabled && link.disabled && !record.enabled;
         let is_active = entry.user.is_some_and(|user| !user.disabled) && !stays_disabled;
         let may_enable = link.disabled && !self.state.is_disabled_by_administrator(record.id);

@@ -54,15 +54,8 @@ impl Planner<'_> {
 
     /// Finds an unused address like `ann.former-17@`, counting up from `number`.
     fn spare_address(&self, old: &Address, mut number: u64) -> Address {
-        let local = old.local.as_str();
-        let prefix = &local[..local.floor_char_boundary(SPARE_PREFIX_BYTES_MAX)];
-        let prefix = prefix.trim_end_matches('.');
         loop {
-            let local = LocalPart::parse(&format!("{prefix}.former-{number}"))
-                .or_else(|_| LocalPart::parse(&format!("former-{number}")))
-                .expect("letters, a hyphen and digits are a valid local part");
-            let domain = old.domain.clone();
-            let spare = Address { local, domain };
+            let spare = placeholder(old, number);
             let key = spare.to_lowercase();
             if !self.holders.contains_key(&key) && !self.granted.contains(&key) {
                 return spare;
@@ -160,4 +153,15 @@ impl Planner<'_> {
         }
         details
     }
+}
+
+/// Returns the address like `ann.former-17@` to which the holder of `old` is moved aside.
+pub(super) fn placeholder(old: &Address, number: u64) -> Address {
+    let local = old.local.as_str();
+    let prefix = &local[..local.floor_char_boundary(SPARE_PREFIX_BYTES_MAX)];
+    let prefix = prefix.trim_end_matches('.');
+    let local = LocalPart::parse(&format!("{prefix}.former-{number}"))
+        .or_else(|_| LocalPart::parse(&format!("former-{number}")))
+        .expect("letters, a hyphen and digits are a valid local part");
+    Address { local, domain: old.domain.clone() }
 }

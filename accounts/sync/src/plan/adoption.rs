@@ -1,10 +1,14 @@
-//! Links the local accounts and aliases selected with `--adopt` to their LDAP entries.
+//! Links the local accounts and aliases selected with `--adopt` to their LDAP entries, and
+//! the account of a recreated user to the new entry.
 
 use std::collections::{HashMap, HashSet};
 
 use mailrook_types::Address;
 
-use super::entries::Entry;
+use super::{
+    addresses::placeholder,
+    entries::{Entry, same},
+};
 use crate::{Problem, Selection, state::DirectoryState};
 
 /// The `--adopt` selection, with normalized addresses.
@@ -42,6 +46,9 @@ impl Adoption {
         for main in entries.iter().filter_map(|entry| entry.wanted.as_ref()) {
             *claims.entry(main.to_lowercase()).or_default() += 1;
         }
+        for main in self.named.iter().filter(|main| claims.get(*main) == Some(&1)) {
+            relink(state, entries, main);
+        }
         let mut unmatched = self.named.clone();
         for entry in entries {
             let Some(main) = entry.wanted.as_ref().map(Address::to_lowercase) else {
@@ -72,5 +79,32 @@ impl Adoption {
         let problem =
             |address| Problem::new(address, "cannot be adopted: no entry has this address");
         unmatched.into_iter().map(problem).collect()
+    }
+}
+
+/// Gives the user who wants `main`, and has no account, that of a vanished entry: the one that has the
+/// address, or else the only one that was moved aside from it. A new user may be another person, so
+/// this is done only for an address that the administrator has named.
+fn relink(state: &DirectoryState, entries: &mut [Entry<'_>], main: &Address) {
+    let is_free = state.account_at(main).is_none();
+    let is_former = |entry: &Entry<'_>| {
+        let record = entry.account.map(|account| &account.record);
+        entry.has_vanished()
+            && entry.dn.is_empty()
+            && record.is_some_and(|record| match is_free {
+                true => same(&record.address, &placeholder(main, record.id.0)),
+                false => same(&record.address, main),
+            })
+    };
+    let is_new = |entry: &Entry<'_>| {
+        entry.user.is_some()
+            && entry.present().is_none()
+            && entry.wanted.as_ref().is_some_and(|wanted| same(wanted, main))
+    };
+    let former = Vec::from_iter((0..entries.len()).filter(|at| is_former(&entries[*at])));
+    if let (&[old], Some(new)) = (former.as_slice(), entries.iter().position(is_new)) {
+        let aliases = std::mem::take(&mut entries[old].aliases);
+        entries[new].account = entries[old].account.take();
+        entries[new].aliases.extend(aliases);
     }
 }

@@ -113,3 +113,23 @@ async fn display_name_comes_from_ldap_and_survives_unlinking() {
         unlink(&*rig, &rig.cluster, &Selection::All, false).await;
     }
 }
+
+#[tokio::test]
+async fn recreated_user_adopts_the_old_account_only_by_name() {
+    for is_displaced in [false, true] {
+        let rig = Rig::new().await;
+        let users = |id| vec![person(id, "ann lee"), person("2", "bob")];
+        rig.sync(users("1"), Vec::new()).await;
+        let old = rig.account("ann").await.id;
+        rig.list(users("3"), Vec::new());
+        if is_displaced {
+            rig.settle(&adopting(Selection::All)).await;
+            assert_ne!(rig.account("ann").await.id, old);
+            rig.change(MetaCommand::RemoveAccount(at("ann"))).await;
+        }
+        rig.settle(&adopting(Selection::Only(vec![at("ann")]))).await;
+        let ann = rig.account("ann").await;
+        assert_eq!((ann.id, ann.enabled, ann.ldap_id()), (old, true, Some("3".to_owned())));
+        assert_eq!(rig.recipients("lee").await, [old]);
+    }
+}

@@ -25,7 +25,8 @@ pub struct SyncArguments {
     #[arg(long)]
     force: bool,
     /// Link local accounts and aliases (all, or those given) to the LDAP entries with the same
-    /// addresses; the LDAP password replaces the local one
+    /// addresses; the LDAP password replaces the local one. A recreated user whose address is given
+    /// gets the old account back
     #[arg(long, value_name = "ADDRESS", num_args = 0.., value_parser = Address::parse_lenient)]
     adopt: Option<Vec<Address>>,
     /// Show the result of the last sync instead of starting one
