@@ -77,11 +77,15 @@ impl RequestHandler {
             }
             DelegationRequest::Shares { address } => self.list_grants(SHARE, address).await?,
             DelegationRequest::TeamAdd { address, members } => {
-                self.add_team(by, &address, &members).await?
+                let reply = self.add_team(by, &address, &members).await?;
+                self.follow_team_grants(&reply.added).await;
+                reply
             }
             DelegationRequest::TeamRemove { address, members } => {
                 let kinds = [SHARE, SEND_AS];
-                self.revoke_grants(&address, &members, &kinds).await?
+                let reply = self.revoke_grants(&address, &members, &kinds).await?;
+                self.follow_team_grants(&reply.removed).await;
+                reply
             }
         };
         let delegation_reply = Box::new(reply);
@@ -221,6 +225,15 @@ impl RequestHandler {
         let team = self.shareable(address).await?;
         let granted = self.add_grants(&team, &members, Some(Rights::ALL), true).await?;
         Ok(DelegationReply { account_created: present.is_none(), ..granted })
+    }
+
+    /// Updates the subscriptions of the members who have gained or lost these grants of one team.
+    async fn follow_team_grants(&self, changed: &[Grant]) {
+        let shares = changed.iter().filter(|grant| grant.permission != GrantPermission::SendAs);
+        let members = Vec::from_iter(shares.map(|grant| &grant.grantee));
+        if let Some(grant) = changed.first() {
+            self.update_team_subscriptions(&grant.address, &members).await;
+        }
     }
 
     /// True if an account is disabled and has no password, and others may both open it and send as it.

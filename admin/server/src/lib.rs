@@ -72,6 +72,7 @@ mod site_postmaster;
 mod special_use;
 mod sso;
 mod staged_accounts;
+mod team_subscriptions;
 #[cfg(test)]
 mod tests;
 mod trace;

@@ -149,7 +149,14 @@ async fn a_team_mailbox_has_no_login_and_is_shared_with_its_members() {
     let again = team("team-add", "info", &["cy"]).await;
     assert_eq!((&again["account_created"], &again["added"]), (&json!(false), &json!([])));
 
+    let subscribed = async |name: &str| {
+        let id = server.twin.account_by_address(&at(name)).await.unwrap().unwrap().id;
+        let names = server.handler.shared_subscriptions(id).list(None).await.unwrap();
+        names.iter().any(|name| name.as_str() == "Other Users/info@a.test/INBOX")
+    };
+    assert!(subscribed("cy").await);
     let reply = team("team-remove", "info", &["cy"]).await;
+    assert_eq!((subscribed("ann").await, subscribed("cy").await), (true, false));
     assert_eq!(reply["removed"].as_array().unwrap().len(), 2);
     assert_eq!(senders(&server, "cy").await, ["cy"]);
     let shares = json!({"command": "mailbox-shares", "owner": at("info")});
