@@ -37,6 +37,7 @@ mod memory;
 mod named_addresses;
 mod oauth;
 mod outgoing;
+mod quota;
 mod reader;
 mod relay;
 mod reports;
@@ -98,6 +99,7 @@ pub use outgoing::{
     MailRouteConfig, MailRouteCredentials, MailRouteDomain, MailRouteHost, MailRouteTargetConfig,
     MailRouteTlsConfig, OutgoingConfig,
 };
+pub use quota::QuotaConfig;
 pub use reader::ConfigProblems;
 use reader::TableReader;
 pub use relay::{DEFAULT_SPOOL, LocalMailConfig, RelayConfig, spool_path};
@@ -153,6 +155,8 @@ pub struct Config {
     pub filter: SpamFilterConfig,
     /// Sieve scripts, vacation and forwarding.
     pub sieve: SieveConfig,
+    /// Quota warnings.
+    pub quota: QuotaConfig,
     /// Outbound delivery.
     pub outgoing: OutgoingConfig,
     /// DNS resolver.
@@ -303,6 +307,7 @@ impl Config {
         self.filter.reload(&new.filter);
         self.filter.list.clone_from(&new.filter.list);
         self.sieve.reload(&new.sieve);
+        self.quota.reload(&new.quota);
         self.outgoing.reload(&new.outgoing);
         self.dns.reload(&new.dns);
         self.reports.reload(&new.reports);
@@ -385,6 +390,7 @@ fn declared_tables() -> Vec<SettingTable> {
         DnsConfig::table(),
         ReportsConfig::table(),
         SieveConfig::table(),
+        QuotaConfig::table(),
         hooks::HookKeys::table(),
         ImapConfig::table(),
         Pop3Config::table(),
@@ -439,6 +445,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         submission: SubmissionConfig::read(&root.table("submission")),
         filter: filter::read(&root.table("filter")),
         sieve: SieveConfig::read(&root.table("sieve")),
+        quota: QuotaConfig::read(&root.table("quota")),
         outgoing: outgoing::read(&root.table("outgoing")),
         dns: dns::read(&root.table("dns")),
         reports: ReportsConfig::read(&root.table("reports")),

@@ -262,6 +262,7 @@ mod tests {
              dmarc = 'score'\nforwarders = ['a.test']\ngreylist = 'all'\ngreylist_delay = '1s'\ngreylist_retry_within = '2h'\n\
              greylist_keep = '1d'\nearly_talkers = 'score'\ngreeting_pause = '0s'\nham_delay = '0s'\n\
              [[filter.list]]\nzone = 'bl.test'\npoints = 1.0\n\
+             [quota]\nfirst_warning_percent = 1\nsecond_warning_percent = 2\nwarning_text = 'x'\n\
              [sieve]\nscript_size_max = '1KiB'\nscripts_max = 1\nactions_max = 1\nredirects_max = 1\n\
              recipients_per_hour = 1\nremote_forwarding = false\ntime_zone = 'Asia/Tokyo'\n\
              [ldap]\nurls = ['ldaps://l.test']\npreset = 'openldap'\nbind_dn = 'cn=a'\nbind_password_file = 'p'\n\

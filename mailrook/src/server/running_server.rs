@@ -609,6 +609,10 @@ impl ServerHost for RunningServer {
         self.foreign_passwords.offers_scram(self.config.read().login.scram)
     }
 
+    fn quota_config(&self) -> mailrook_config::QuotaConfig {
+        self.config.read().quota.clone()
+    }
+
     fn login_domain(&self) -> Option<Domain> {
         self.config.read().login.default_domain.clone()
     }

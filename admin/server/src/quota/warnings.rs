@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_config::ByteSize;
+use mailrook_mime::header_text;
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_WARNINGS};
 use mailrook_store_api::{
     AdoptionRequest, MailstoreCalls, PreparedMessage,
@@ -20,12 +21,18 @@ use tracing::info;
 use super::usage::{percent, used_percent};
 use crate::request_handler::{AdminError, RequestHandler};
 
-/// Usage at which the first warning is sent, in percent.
-const FILLING_PERCENT: u64 = 80;
-/// Usage at which the second warning is sent, in percent.
+/// Usage from which an account is reported as nearly full, in percent.
 pub(super) const NEARLY_FULL_PERCENT: u64 = 95;
 /// Percentage points by which usage must fall below a threshold before its warning is repeated.
 const HYSTERESIS_PERCENT: u64 = 5;
+
+/// Body of a warning, unless the site has its own.
+const DEFAULT_BODY: &str = "\
+    Your mailbox {address} uses {percent}% of its quota of {limit}.\n\n\
+    A full mailbox cannot receive mail. New messages are delayed, and are\n\
+    returned to their senders after a few days.\n\n\
+    To make room, delete messages that you no longer need, and then empty\n\
+    Trash and Junk. Or ask your administrator for a larger quota.";
 
 /// Warning state of each account.
 const WARNINGS: Table<Warned> = Table::new(QUOTA_WARNINGS, Codec::JSON);
@@ -49,11 +56,9 @@ struct Warned {
 
 impl Warned {
     /// Returns the warning state for the current usage.
-    fn next(self, percent: u64, now: Timestamp) -> Warned {
-        let highest = |percent: u64| {
-            let thresholds = [NEARLY_FULL_PERCENT, FILLING_PERCENT];
-            (thresholds.into_iter().find(|at| percent >= *at)).unwrap_or(0)
-        };
+    fn next(self, percent: u64, thresholds: [u64; 2], now: Timestamp) -> Warned {
+        let highest =
+            |percent: u64| thresholds.into_iter().filter(|at| percent >= *at).max().unwrap_or(0);
         let reached = highest(percent);
         let kept = highest(percent.saturating_add(HYSTERESIS_PERCENT)).min(self.threshold);
         let is_stale = kept > 0 && !self.is_pending && now.distance(self.written) > RECORD_RENEWAL;
@@ -78,7 +83,9 @@ impl RequestHandler {
     ) -> Result<(), AdminError> {
         let row = WARNINGS.read(&*self.tables, &key(record.id)).await?;
         let (before, mut stored) = (row.value.unwrap_or_default(), row.stored);
-        let state = before.next(used_percent(usage).unwrap_or(0), now);
+        let config = self.host.quota_config();
+        let thresholds = [config.first_warning_percent, config.second_warning_percent];
+        let state = before.next(used_percent(usage).unwrap_or(0), thresholds, now);
         if state != before {
             if !self.swap_warned(record.id, stored, state, now).await? {
                 // Another node has just decided, and sends the warning.
@@ -120,7 +127,8 @@ impl RequestHandler {
         };
         let (threshold, time) = (state.threshold, state.written);
         let id = format!("quota-{threshold}.{}.{}", record.id, time.0);
-        let text = warning_text(&record.address, usage, &id, time);
+        let template = self.host.quota_config().warning_text;
+        let text = warning_text(&template, &record.address, usage, &id, time);
         let message = Arc::new(PreparedMessage::new(text.as_bytes())?);
         let uid = UidChoice::New(MessageOrigin::new(id.as_bytes()));
         let request = AdoptionRequest {
@@ -147,7 +155,13 @@ fn key(account: AccountId) -> Vec<u8> {
     account.0.to_be_bytes().to_vec()
 }
 
-fn warning_text(user: &Address, usage: &QuotaUsage, id: &str, time: Timestamp) -> String {
+fn warning_text(
+    template: &str,
+    user: &Address,
+    usage: &QuotaUsage,
+    id: &str,
+    time: Timestamp,
+) -> String {
     let used = used_percent(usage).unwrap_or(0);
     let limit = match usage.limit.storage_bytes {
         Some(bytes) if percent(usage.storage_bytes, Some(bytes)) == Some(used) => {
@@ -155,10 +169,7 @@ fn warning_text(user: &Address, usage: &QuotaUsage, id: &str, time: Timestamp) -
         }
         _ => format!("{} messages", usage.limit.messages.unwrap_or(0)),
     };
-    let subject = match used {
-        100.. => "Your mailbox is full".to_owned(),
-        _ => format!("Your mailbox is {used}% full"),
-    };
+    let (subject, body) = word_warning(template, user, used, &limit);
     let (domain, date) = (&user.domain, time.rfc5322_date());
     format!(
         "From: Mail system <postmaster@{domain}>\r\n\
@@ -171,14 +182,23 @@ fn warning_text(user: &Address, usage: &QuotaUsage, id: &str, time: Timestamp) -
          Content-Type: text/plain; charset=utf-8\r\n\
          Content-Transfer-Encoding: 8bit\r\n\
          \r\n\
-         Your mailbox {user} uses {used}% of its quota of {limit}.\r\n\
-         \r\n\
-         A full mailbox cannot receive mail. New messages are delayed, and are\r\n\
-         returned to their senders after a few days.\r\n\
-         \r\n\
-         To make room, delete messages that you no longer need, and then empty\r\n\
-         Trash and Junk. Or ask your administrator for a larger quota.\r\n"
+         {body}"
     )
+}
+
+/// Returns the encoded subject, and the body with CRLF line endings.
+fn word_warning(template: &str, user: &Address, used: u64, limit: &str) -> (String, String) {
+    let template = match (template.trim(), used) {
+        ("", 100..) => format!("Your mailbox is full\n{DEFAULT_BODY}"),
+        ("", _) => format!("Your mailbox is {used}% full\n{DEFAULT_BODY}"),
+        (own, _) => own.to_owned(),
+    };
+    let text = template.replace("{percent}", &used.to_string()).replace("{limit}", limit);
+    let text = text.replace("{address}", &user.to_string());
+    let mut lines = text.lines();
+    let subject = header_text(lines.next().unwrap_or_default());
+    let body = lines.skip_while(|line| line.is_empty()).flat_map(|line| [line, "\r\n"]);
+    (subject, body.collect())
 }
 
 #[cfg(test)]
@@ -190,7 +210,7 @@ mod tests {
         let mut state = Warned::default();
         let mut warnings = Vec::new();
         for percent in [79, 80, 85, 75, 81, 95, 120, 90, 96, 89, 97, 74, 82, 0, 99] {
-            state = state.next(percent, Timestamp(1));
+            state = state.next(percent, [80, 95], Timestamp(1));
             if std::mem::take(&mut state.is_pending) {
                 warnings.push(percent);
             }
@@ -199,13 +219,22 @@ mod tests {
     }
 
     #[test]
+    fn site_chooses_thresholds_and_text() {
+        let warns = |percent| Warned::default().next(percent, [0, 50], Timestamp(1)).is_pending;
+        assert_eq!([warns(0), warns(49), warns(50)], [false, false, true]);
+        let user = Address::parse("a@a.test").unwrap();
+        let worded = word_warning("{percent} % voll\n\n{address}:\n{limit}", &user, 50, "1GB");
+        assert_eq!(worded, ("50 % voll".to_owned(), "a@a.test:\r\n1GB\r\n".to_owned()));
+    }
+
+    #[test]
     fn a_pending_warning_keeps_its_identity_and_a_sent_one_its_record() {
         let later = Timestamp(1).saturating_add(RECORD_RENEWAL * 2);
-        let mut state = Warned::default().next(85, Timestamp(1));
-        assert_eq!(state.next(86, later), state);
-        assert!(!state.next(10, later).is_pending);
+        let mut state = Warned::default().next(85, [80, 95], Timestamp(1));
+        assert_eq!(state.next(86, [80, 95], later), state);
+        assert!(!state.next(10, [80, 95], later).is_pending);
         state.is_pending = false;
-        let renewed = state.next(86, later);
+        let renewed = state.next(86, [80, 95], later);
         assert_eq!((renewed.written, renewed.is_pending), (later, false));
     }
 }
