@@ -5,7 +5,8 @@ use std::{fmt, str::FromStr};
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-/// Owner of Sieve scripts, written as an address, a domain, or `site`.
+/// Owner of Sieve scripts, written as an address, a domain, or `site`. The domain of that name is
+/// written `site.`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
@@ -22,6 +23,7 @@ impl FromStr for ScriptOwner {
     fn from_str(text: &str) -> Result<ScriptOwner, String> {
         let owner = match text {
             "site" => Ok(ScriptOwner::Site),
+            "site." => Domain::parse("site").map(ScriptOwner::Domain),
             _ if text.contains('@') => Address::parse(text).map(ScriptOwner::Account),
             _ => Domain::parse(text).map(ScriptOwner::Domain),
         };
@@ -41,6 +43,7 @@ impl fmt::Display for ScriptOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ScriptOwner::Account(address) => write!(f, "{address}"),
+            ScriptOwner::Domain(domain) if domain.as_str() == "site" => f.write_str("site."),
             ScriptOwner::Domain(domain) => write!(f, "{domain}"),
             ScriptOwner::Site => f.write_str("site"),
         }

@@ -135,7 +135,12 @@ fn row(listed: &AccountWithUsage) -> Vec<String> {
     };
     vec![
         account.user.to_string(),
-        if account.enabled { "yes" } else { "no" }.to_owned(),
+        match (account.enabled, account.domain_suspended) {
+            (false, _) => "no",
+            (true, true) => "suspended",
+            (true, false) => "yes",
+        }
+        .to_owned(),
         passwords(account),
         used,
         bound(listed.used_percent, |percent| format!("{percent}%")),
@@ -144,4 +149,16 @@ fn row(listed: &AccountWithUsage) -> Vec<String> {
         account.shard.to_string(),
         account.created.clone(),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn account_of_a_suspended_domain_is_marked() {
+        let listed = serde_json::json!({"user": "a@a.test", "id": "1", "shard": 0, "enabled": true,
+            "domain_suspended": true, "passwords": 1, "created": ""});
+        assert_eq!(row(&serde_json::from_value(listed).unwrap())[1], "suspended");
+    }
 }

@@ -56,7 +56,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let is_list = matches!(command, Command::List);
     let reply = context.send(match command {
         Command::Set(arguments) => NamespaceRequest::set(NamespaceInfo {
-            scope: arguments.scope.selected()?.unwrap_or(ScriptOwner::Site),
+            scope: arguments.scope.selected().unwrap_or(ScriptOwner::Site),
             separator: arguments.separator,
             personal: arguments.personal.unwrap_or_default(),
             other_users: arguments.other_users,
@@ -65,7 +65,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             public_owner: arguments.public_owner,
         }),
         Command::Remove { scope } => {
-            NamespaceRequest::remove(scope.selected()?.unwrap_or(ScriptOwner::Site))
+            NamespaceRequest::remove(scope.selected().unwrap_or(ScriptOwner::Site))
         }
         Command::List => NamespaceRequest::list(),
     })?;

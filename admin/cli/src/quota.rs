@@ -64,22 +64,24 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 }
 
 fn list_defaults(context: &Context, only: Option<Domain>) -> Result<(), CliError> {
-    let only = only.map(|name| {
-        if !context.output.is_json() {
-            return domain::primary_of(&name, context).unwrap_or(name);
-        }
-        // Scripts rely on the list having no domain but the one that they name.
-        if let Some(note) = domain::alias_note(&name, "quota show", context) {
-            context.output.warn(&note);
-        }
-        name
-    });
-    let defaults = context.send(QuotaRequest::default_list(only))?;
+    let primary = only.as_ref().and_then(|name| domain::primary_of(name, context));
+    let defaults = context.send(QuotaRequest::default_list(primary.or_else(|| only.clone())))?;
     let row = |default: &DefaultQuotaInfo| describe(default).to_vec();
     let rows: Vec<_> = defaults.iter().map(row).collect();
     let text = || table(&["DEFAULT FOR", "SIZE", "MESSAGES"], &rows, "");
-    context.output.print(&defaults, text);
+    context.output.print(&under_name(defaults.clone(), only.as_ref()), text);
     Ok(())
+}
+
+/// Lists a primary domain's default under the alias domain that was asked for. Scripts rely on the
+/// list having no domain but the one that they name.
+fn under_name(mut defaults: Vec<DefaultQuotaInfo>, name: Option<&Domain>) -> Vec<DefaultQuotaInfo> {
+    for default in &mut defaults {
+        if let (Some(listed), Some(name)) = (&mut default.domain, name) {
+            listed.clone_from(name);
+        }
+    }
+    defaults
 }
 
 /// Applies a new default quota to the accounts, and reports the effect.
@@ -265,4 +267,20 @@ pub(super) fn parse_count(text: &str) -> Result<LimitSetting, String> {
     let count = || text.trim().parse().ok().map(LimitSetting::Value);
     let wrong = || "use a number such as 100000, \"none\" or \"default\"".to_owned();
     parse_keyword(text).or_else(count).ok_or_else(wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_is_listed_under_the_alias_domain() {
+        let defaults = |domain: &str| {
+            json!([{"domain": null, "bytes": 1, "messages": 2},
+                   {"domain": domain, "bytes": 3, "messages": 4}])
+        };
+        let listed = serde_json::from_value(defaults("a.test")).unwrap();
+        let alias = Domain::parse("b.test").unwrap();
+        assert_eq!(json!(under_name(listed, Some(&alias))), defaults("b.test"));
+    }
 }

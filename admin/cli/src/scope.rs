@@ -4,10 +4,7 @@ use clap::{ArgGroup, Args};
 use mailrook_admin_api::ScriptOwner;
 use mailrook_types::{Address, Domain};
 
-use crate::{
-    CliError,
-    names::{parse_address, parse_domain},
-};
+use crate::names::{parse_address, parse_domain};
 
 /// Scope of a setting.
 #[derive(Debug, Args)]
@@ -26,19 +23,11 @@ pub struct Scope {
 
 impl Scope {
     /// Returns the selected scope; `None` if no option was given.
-    ///
-    /// Fails for the domain `site`: a request carries its owner as text, which the server would read
-    /// as the whole site.
-    pub fn selected(self) -> Result<Option<ScriptOwner>, CliError> {
+    pub fn selected(self) -> Option<ScriptOwner> {
         match (self.account, self.domain) {
-            (Some(address), _) => Ok(Some(ScriptOwner::Account(address))),
-            (None, Some(domain)) if matches!(domain.as_str().parse(), Ok(ScriptOwner::Site)) => {
-                let text =
-                    "--domain needs a domain such as example.org; for the whole site, use --site";
-                Err(CliError::Usage(text.to_owned()))
-            }
-            (None, Some(domain)) => Ok(Some(ScriptOwner::Domain(domain))),
-            (None, None) => Ok(self.site.then_some(ScriptOwner::Site)),
+            (Some(address), _) => Some(ScriptOwner::Account(address)),
+            (None, Some(domain)) => Some(ScriptOwner::Domain(domain)),
+            (None, None) => self.site.then_some(ScriptOwner::Site),
         }
     }
 }
@@ -53,10 +42,10 @@ pub struct RequiredScope {
 }
 
 impl RequiredScope {
-    /// Returns the selected scope, or fails like [`Scope::selected`].
-    pub fn selected(self) -> Result<ScriptOwner, CliError> {
+    /// Returns the selected scope.
+    pub fn selected(self) -> ScriptOwner {
         // clap requires one of the options.
-        Ok(self.scope.selected()?.unwrap_or(ScriptOwner::Site))
+        self.scope.selected().unwrap_or(ScriptOwner::Site)
     }
 }
 
@@ -80,10 +69,9 @@ mod tests {
                 Scope { account: None, domain: Some(parse_domain(name).unwrap()), site: false };
             scope.selected()
         };
-        for name in ["site", "SITE", "@site", "site."] {
-            assert!(matches!(select(name), Err(CliError::Usage(_))), "{name}");
+        for name in ["site", "SITE", "@site", "site.", "site.test"] {
+            let sent = serde_json::json!(select(name));
+            assert!(matches!(serde_json::from_value(sent), Ok(ScriptOwner::Domain(_))), "{name}");
         }
-        let owner = select("site.test").unwrap();
-        assert!(matches!(owner, Some(ScriptOwner::Domain(_))));
     }
 }

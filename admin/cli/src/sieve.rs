@@ -95,16 +95,16 @@ pub enum Command {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::List { scope } => list(&scope.selected()?, context),
-        Command::Get { scope, name } => get(scope.selected()?, name, context),
+        Command::List { scope } => list(&scope.selected(), context),
+        Command::Get { scope, name } => get(scope.selected(), name, context),
         Command::Put { scope, name, file, activate } => {
-            put(&scope.selected()?, &name, &file, activate, context)
+            put(&scope.selected(), &name, &file, activate, context)
         }
         Command::Activate { address, name } => set_active(&address, Some(name), context),
         Command::Test(arguments) => sieve_test::run(&arguments, &context.output),
         Command::Deactivate { address } => set_active(&address, None, context),
         Command::Remove { scope, name } => {
-            let owner = scope.selected()?;
+            let owner = scope.selected();
             let said = format!("Removed the script {name:?} of {owner}.");
             let reply = context.ask(&AdminRequest::SieveRemove { owner, name })?;
             context.output.print(&reply, || said);

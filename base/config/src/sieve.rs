@@ -18,7 +18,7 @@ settings! {
         script_size_max: ByteSize = "1MiB", size("1KiB", "1MiB"), agree(Front), reloadable;
         /// Maximum number of scripts per account.
         scripts_max: u64 = 100, number(1, 500), agree(Front), reloadable;
-        /// Maximum number of actions that a script takes for one message.
+        /// Maximum number of actions that a script takes for one message, not counting redirects.
         actions_max: u64 = 32, number(1, 256), agree(Front), reloadable;
         /// Maximum number of an account's forwarding targets, and of redirects for one message by
         /// its forwarding and script together. 0 forbids both. Each site or domain script is
@@ -57,6 +57,7 @@ mod tests {
     fn time_zone_is_an_iana_name() {
         assert_eq!(SieveConfig::default().time_zone, Tz::UTC);
         assert_eq!(parse_time_zone("europe/berlin"), Ok(Tz::Europe__Berlin));
+        assert!(parse_time_zone("America/Coyhaique").is_ok(), "new in tzdata 2025b");
         for text in ["", "Berlin", "+01:00", "PST"] {
             assert!(parse_time_zone(text).unwrap_err().contains("IANA name"));
         }

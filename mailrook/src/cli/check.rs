@@ -9,7 +9,7 @@ use mailrook_privileges::{self as privileges, UnixIdentity};
 use mailrook_types::{NodeRole, Timestamp};
 
 use super::{CliError, Context};
-use crate::tls;
+use crate::{server::check_content, tls};
 
 /// Hint for files that the server's user cannot read, such as certbot's.
 const HELP: &str = "see docs/guides/operations/certificates.md";
@@ -119,11 +119,21 @@ fn check_files(config: &Config) -> Result<(), String> {
         mailrook_net::trusted_roots(Some(file))?;
     }
     let logins = config.outgoing.route.iter().filter_map(|route| route.login.as_ref());
-    let files = logins.map(|login| &login.password_file);
-    for file in files.chain(&config.dns.trust_anchor) {
-        can_read(file)?;
+    let of_routes =
+        logins.map(|login| ("outgoing.route.password_file", Some(&login.password_file)));
+    let of_hooks = config.hook.iter().flat_map(|hook| {
+        [
+            ("hook.password_file", hook.password_file.as_ref()),
+            ("hook.controller_password_file", hook.controller_password_file.as_ref()),
+        ]
+    });
+    for (key, file) in of_routes.chain(of_hooks) {
+        if let Some(file) = file {
+            can_read(file)?;
+            check_content(key, file, config).map_err(|why| format!("{key}: {why}"))?;
+        }
     }
-    Ok(())
+    config.dns.trust_anchor.iter().try_for_each(|file| can_read(file))
 }
 
 fn can_read(file: &Path) -> Result<(), String> {
@@ -141,4 +151,27 @@ fn expired(certificate: &CertificateExpiry) -> Option<String> {
             expires.rfc3339()
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_password_file_fails_the_check() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("secret"), "\n").unwrap();
+        for table in [
+            "[[outgoing.route]]\ndomain = '*'\nhost = 'a.test'\nuser = 'u'",
+            "[[hook]]\nkind = 'rspamd'\naddress = 'a.test:11333'",
+        ] {
+            let text = format!(
+                "hostname = 'm.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n{table}\n\
+                 password_file = 'secret'"
+            );
+            let mut config = Config::parse(&text, &folder.path().join("m.toml")).unwrap();
+            config.tls.certificate.clear();
+            assert!(check_files(&config).unwrap_err().contains("is empty"), "{table}");
+        }
+    }
 }

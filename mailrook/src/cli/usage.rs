@@ -2,7 +2,7 @@
 
 use std::{env, ffi::OsString, process::ExitCode};
 
-use clap::{CommandFactory, FromArgMatches, error::ErrorKind, parser::ValueSource};
+use clap::{Command, CommandFactory, FromArgMatches, error::ErrorKind, parser::ValueSource};
 use mailrook_admin_cli::syntax::{self, with_familiar_names};
 
 use super::{Cli, Output};
@@ -32,8 +32,9 @@ pub(super) fn read<T: Into<OsString>>(
     arguments: impl IntoIterator<Item = T>,
 ) -> Result<Cli, clap::Error> {
     let mut command = with_familiar_names(Cli::command());
-    let line = arguments.into_iter().map(Into::into).collect();
-    let mut matches = syntax::parse(&mut command, line)?;
+    let line: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
+    let mut matches = syntax::parse(&mut command, line.clone())
+        .map_err(|error| without_variables(error, with_familiar_names(Cli::command()), line))?;
     let has_config = matches.value_source("config") == Some(ValueSource::CommandLine);
     let cli =
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
@@ -43,6 +44,17 @@ pub(super) fn read<T: Into<OsString>>(
         return Err(command.error(ErrorKind::ArgumentConflict, text));
     }
     Ok(cli)
+}
+
+/// Restates a usage error without the options that the environment sets, which clap lists in the
+/// usage as if they were required.
+fn without_variables(error: clap::Error, root: Command, line: Vec<OsString>) -> clap::Error {
+    if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+        return error;
+    }
+    let mut root = root.mut_args(|option| option.env(None::<&str>));
+    let restated = syntax::parse(&mut root, line).err();
+    restated.filter(|restated| restated.kind() == error.kind()).unwrap_or(error)
 }
 
 fn wants_json(arguments: &[OsString]) -> bool {
@@ -80,6 +92,15 @@ mod tests {
                 panic!("{line}: {error}");
             }
         }
+    }
+
+    #[test]
+    fn usage_omits_an_option_that_the_environment_sets() {
+        let root = || Cli::command().mut_arg("config", |option| option.env("PATH"));
+        let line = Vec::from(["mailrook", "domain", "add"].map(OsString::from));
+        let error = syntax::parse(&mut root(), line.clone()).unwrap_err();
+        let text = without_variables(error, root(), line).render().to_string();
+        assert!(text.contains("Usage:") && !text.contains("--config"), "{text}");
     }
 
     #[test]

@@ -244,7 +244,7 @@ impl AppliedSettings {
 }
 
 /// Reads a setting's file as the next start will, so that no stored value can prevent that.
-fn check_content(key: &str, path: &Path, config: &Config) -> Result<(), String> {
+pub fn check_content(key: &str, path: &Path, config: &Config) -> Result<(), String> {
     match (key.rsplit('.').next(), &config.oauth) {
         (Some("ca_file"), _) => trusted_roots(Some(path)).map(drop),
         (Some("jwks_file"), Some(oauth)) => {

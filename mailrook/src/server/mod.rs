@@ -59,6 +59,7 @@ mod word_index;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use applied_settings::AppliedSettings;
+pub use applied_settings::check_content;
 use axum::Router;
 use bootstrap::Bootstrap;
 use mailrook_admin_server::RequestHandler;

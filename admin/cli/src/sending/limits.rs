@@ -34,7 +34,7 @@ pub(super) fn run(arguments: LimitsArguments, context: &Context) -> Result<(), C
         hold_recipients: arguments.hold_recipients,
         hold_bounces: arguments.hold_bounces,
     };
-    let Some(owner) = arguments.scope.selected()? else {
+    let Some(owner) = arguments.scope.selected() else {
         return list(context);
     };
     let call = SendingRequest::limits(owner, changes);
