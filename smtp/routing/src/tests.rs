@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use mailrook_dns::{
     DnsName, Resolve, ResolverSettings,
-    resolve::{DnssecStatus, LookupError},
+    resolve::{DnssecStatus, LookupError, NameServers},
 };
 use mailrook_test_dns::{SimulatedDnsFault, TestDnsServer};
 
@@ -142,4 +142,24 @@ async fn a_signed_relay_host_is_not_taken_for_an_internal_one() {
         .set_fault(host.as_str(), Some(SimulatedDnsFault::Bogus));
     let [v4, _] = resolver.lookup_configured_host(&host).await;
     assert_eq!(v4, Err(LookupError::Bogus));
+}
+
+#[tokio::test]
+async fn mail_is_deferred_while_only_a_fallback_server_denies_its_host() {
+    let first = server().await;
+    let second = first.start_with_same_key().await.unwrap();
+    first
+        .add_records("far.test MX 10 inner.test")
+        .set_fault("inner.test", Some(SimulatedDnsFault::Refused));
+    let servers = NameServers::Addresses(vec![first.address(), second.address()]);
+    let settings = ResolverSettings { servers, ..first.settings() };
+    let find = async || {
+        let resolver = first.resolver_with(&settings);
+        let found =
+            find_destination(&resolver, "far.test", None, &MailRouteSettings::default()).await;
+        found.unwrap_err()
+    };
+    assert!(!find().await.is_permanent());
+    first.set_fault("inner.test", None);
+    assert_eq!(find().await, MailRouteError::NoHost);
 }

@@ -213,15 +213,21 @@ impl Upstream {
     }
 
     /// Queries the servers in order, unresponsive ones last, and returns the first answer. A server failure is not an
-    /// answer, NXDOMAIN is (resolv.conf(5)).
+    /// answer, NXDOMAIN is (resolv.conf(5)). But only the first server can deny a mail domain: the
+    /// others may not know internal names, and mail would bounce.
     async fn query_servers(self, request: DnsRequest) -> Result<DnsResponse, NetError> {
         let (servers, _) = self.0.servers.current();
         let (resting, awake): (Vec<_>, Vec<_>) =
             servers.iter().partition(|server| server.is_backing_off());
+        let is_mx = request.queries.iter().any(|query| query.query_type() == RecordType::MX);
         let mut failure = NetError::NoConnections;
         for server in awake.into_iter().chain(resting) {
+            let may_deny = !is_mx || Arc::ptr_eq(server, &servers[0]);
             let error = match query_with_edns_fallback(server, &request).await {
                 Ok(answer) => match response_error(&request, &answer) {
+                    None if !may_deny && answer.response_code == ResponseCode::NXDomain => {
+                        NetError::from("the first DNS server failed, and the next lacks the name")
+                    }
                     None => return Ok(answer),
                     Some(error) => error,
                 },

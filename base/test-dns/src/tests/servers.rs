@@ -48,6 +48,18 @@ async fn the_next_server_is_asked_where_one_has_no_answer() {
 }
 
 #[tokio::test]
+async fn only_the_first_server_denies_a_mail_domain() {
+    let (first, second) = two().await;
+    let name = "missing.test";
+    assert_eq!(ask(&resolver([&first, &second]), name, QueryType::Mx).await, "no name Secure");
+    first.set_default_fault(Some(SimulatedDnsFault::Refused));
+    let resolver = resolver([&first, &second]);
+    assert_eq!(ask(&resolver, name, QueryType::Mx).await, "unavailable");
+    // DANE and DNS lists depend on denials.
+    assert_eq!(ask(&resolver, name, QueryType::A).await, "no name Secure");
+}
+
+#[tokio::test]
 async fn a_silent_server_is_waited_for_once() {
     let (first, second) = two().await;
     first.set_default_fault(Some(SimulatedDnsFault::NoAnswer));

@@ -284,16 +284,34 @@ impl DestinationFinder<'_> {
             let best = hosts.first().map(|host| host.preference);
             hosts.retain(|host| Some(host.preference) == best);
         }
-        hosts.retain(|host| !matches!(&host.addresses, Err(error) if error.is_not_found()));
-        if hosts.is_empty() {
+        let is_missing =
+            |host: &MailHost| host.addresses.as_ref().is_err_and(LookupError::is_not_found);
+        if hosts.iter().all(is_missing) {
+            if is_from_dns {
+                self.confirm_missing(&hosts).await?;
+            }
             return Err(MailRouteError::NoHost);
         }
+        hosts.retain(|host| !is_missing(host));
         // No host could be resolved: defer the mail and report the first lookup error.
         let is_unknown = hosts.iter().all(|host| host.addresses.is_err());
         match hosts.iter().find_map(|host| host.addresses.as_ref().err()) {
             Some(error) if is_unknown => Err(MailRouteError::LookupFailed(error.clone())),
             _ => Ok(hosts),
         }
+    }
+
+    /// Fails unless the first DNS server agrees that the hosts do not exist. Only the denial of an
+    /// MX query is sure to come from that server.
+    async fn confirm_missing(&self, hosts: &[MailHost]) -> Result<(), MailRouteError> {
+        for name in hosts.iter().filter_map(|host| host.name.as_ref()) {
+            if let Err(error) = self.resolver.lookup(name, QueryType::Mx).await
+                && !error.is_not_found()
+            {
+                return Err(MailRouteError::LookupFailed(error));
+            }
+        }
+        Ok(())
     }
 
     fn host_addresses(&self, [v4, v6]: AddressLookups) -> Result<HostAddresses, LookupError> {
