@@ -15,7 +15,7 @@ use mailrook_types::{Domain, Timestamp};
 
 use crate::{
     DsnSigner, QueuedBodyReader, ReturnPaths,
-    attempt_evaluation::PendingDsn,
+    attempt_evaluation::{DsnAction, PendingDsn},
     dsn::{self, DsnWriter},
     dsn_message::{HEADER_LEN_MAX, ReturnedContent, bounded_header},
     dsn_signer, is_program_account,
@@ -100,6 +100,13 @@ impl DsnGenerator {
             }
             for recipient in mail.jobs.iter_mut().flat_map(|job| &mut job.recipients) {
                 recipient.target.clone_from(&target);
+            }
+            let is_bounce = dsn.recipients.iter().any(|line| line.action == DsnAction::Failed);
+            if let Some(paths) =
+                self.return_paths.as_ref().filter(|_| is_bounce && target.is_none())
+                && let Some(jobs) = Box::pin(paths.alias_jobs(to)).await
+            {
+                mail.jobs = jobs;
             }
         }
         if let (Some(signer), Some(mail)) = (&self.signer, &mut generated.mail) {

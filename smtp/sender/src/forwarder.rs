@@ -8,13 +8,13 @@ use std::sync::Arc;
 use mailrook_sieve_delivery::without_spam_status;
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage, StoreError, batch_jobs,
-    meta::ExternalRecipient,
+    meta::{ExternalRecipient, LocalRecipient, with_subaddress},
     shard::{
         Custody, DeduplicationKey, LocalTarget, QueuedDsnNotify, QueuedEnvelope,
         QueuedMessageOrigin, QueuedRecipient,
     },
 };
-use mailrook_types::{AccountId, Address, Timestamp};
+use mailrook_types::{AccountId, Address, RecipientDelimiters, Timestamp};
 
 use crate::{DeliveryAttempt, SrsRewriter};
 
@@ -68,6 +68,21 @@ impl Forwarder {
         self.enqueue(&envelope, message, recipient, &to, key).await
     }
 
+    /// Queues a message, with the same envelope sender, for one account of a group.
+    pub(crate) async fn requeue_member(
+        &self,
+        attempt: &DeliveryAttempt,
+        message: &Arc<PreparedMessage>,
+        recipient: &QueuedRecipient,
+        member: &LocalRecipient,
+        key: DeduplicationKey,
+    ) -> Result<(), StoreError> {
+        let delimiter = RecipientDelimiters::default().preferred();
+        let address = with_subaddress(member.address.clone(), member.mailbox.clone(), delimiter);
+        let envelope = inherit(&attempt.job.envelope);
+        self.enqueue(&envelope, message, recipient, &[(&address, Some(member.account))], key).await
+    }
+
     /// Queues a message for the addresses that a recipient expands to, each with its local account.
     async fn enqueue(
         &self,
@@ -111,8 +126,8 @@ impl Forwarder {
 /// Envelope for a new queued message that takes the place of this one, which is journaled already.
 fn inherit(envelope: &QueuedEnvelope) -> QueuedEnvelope {
     QueuedEnvelope {
-        // The original of a bounce is released at this point. As a forward, the bounce is held if
-        // it fails.
+        // The original of a bounce is released at this point, normally because a member with a
+        // mailbox here has the bounce. As a forward, the bounce is held if it fails.
         origin: match envelope.custody.keeps_original {
             true => QueuedMessageOrigin::Forward,
             false => envelope.origin,

@@ -13,7 +13,7 @@ use mailrook_store_api::{
         TransportRequirements,
     },
 };
-use mailrook_types::{Address, ReversePath, ShardId, Timestamp};
+use mailrook_types::{AccountId, Address, ReversePath, ShardId, Timestamp};
 
 use crate::{
     BodyReadError, DsnGenerator, QueuedBodyReader, attempt_evaluation::DsnRecipient,
@@ -123,7 +123,7 @@ impl FailedJob<'_> {
             notify: failed.notify.map(|notify| QueuedDsnNotify { success: false, ..notify }),
             ..to
         };
-        self.enqueue(envelope, message, to, self.copy_key(owner)).await
+        self.enqueue(envelope, message, to, returned_copy_key(self.job, owner.account)).await
     }
 
     async fn queue_notice(
@@ -182,16 +182,6 @@ impl FailedJob<'_> {
         self.queue.enqueue(mail, Some(key), None).await.map(drop)
     }
 
-    /// Key of the owner's copy. It is the same for all forwards of one accepted message, which may
-    /// be several queued messages.
-    fn copy_key(&self, owner: &ForwardOwner) -> DeduplicationKey {
-        let mut hasher = blake3::Hasher::new_derive_key("mailrook returned forward 1");
-        hasher.update(&owner.account.0.to_le_bytes());
-        hasher.update(&self.job.hash.0);
-        hasher.update(self.job.envelope.log_id.as_bytes());
-        DeduplicationKey(*hasher.finalize().as_bytes())
-    }
-
     /// Key of a notice. It covers the message, because a recovered shard may reuse a job number.
     fn notice_key(&self, failed: &[DsnRecipient]) -> DeduplicationKey {
         let job = self.job;
@@ -209,6 +199,16 @@ impl FailedJob<'_> {
         }
         DeduplicationKey(*hasher.finalize().as_bytes())
     }
+}
+
+/// Key of the owner's copy. It is the same for all forwards of one accepted message, which may be
+/// several queued messages.
+pub(crate) fn returned_copy_key(job: &ClaimedDeliveryJob, owner: AccountId) -> DeduplicationKey {
+    let mut hasher = blake3::Hasher::new_derive_key("mailrook returned forward 1");
+    hasher.update(&owner.0.to_le_bytes());
+    hasher.update(&job.hash.0);
+    hasher.update(job.envelope.log_id.as_bytes());
+    DeduplicationKey(*hasher.finalize().as_bytes())
 }
 
 /// Removes the field that the forward added, which an external back end would take for a mail loop.

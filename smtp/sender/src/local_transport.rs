@@ -27,7 +27,7 @@ use mailrook_store_api::{
 };
 use mailrook_trace::note_for;
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxName, RecipientDelimiters, SpecialUse,
+    AccountId, Address, Domain, Flags, MailboxName, RecipientDelimiters, SpecialUse, Timestamp,
     message_memory::message_peak,
 };
 
@@ -200,6 +200,11 @@ impl LocalTransport {
                         let filed = self.file(attempt, &message, recipient, target);
                         results.push(Box::pin(filed).await);
                     }
+                    if results.len() > 1 {
+                        let split =
+                            self.split_failures(attempt, &message, recipient, found, &mut results);
+                        Box::pin(split).await;
+                    }
                     let worst = results.into_iter().min_by_key(result_priority);
                     if matches!(worst, Some(DeliveryResult::Delivered { .. })) {
                         trace_expansion(&recipient.address, found);
@@ -210,6 +215,33 @@ impl LocalTransport {
             });
         }
         AttemptResults { results: of_recipient }
+    }
+
+    /// Requeues the copy of each account that is about to fail a group in which others have the
+    /// message. If the group's address were held instead, a release would deliver to all again.
+    /// `results` begins with those of the accounts.
+    async fn split_failures(
+        &self,
+        attempt: &DeliveryAttempt,
+        message: &Arc<PreparedMessage>,
+        recipient: &QueuedRecipient,
+        found: &AddressTargets,
+        results: &mut [DeliveryResult],
+    ) {
+        let is_partial = results.iter().any(|it| matches!(it, DeliveryResult::Delivered { .. }));
+        let Some(onward) = self.forwarder.as_ref().filter(|_| is_partial) else {
+            return;
+        };
+        let is_expired = Timestamp::now() >= attempt.job.envelope.expires;
+        for (member, result) in found.accounts.iter().zip(results) {
+            let fails = matches!(result, DeliveryResult::Refused(_))
+                || (is_expired && matches!(result, DeliveryResult::Deferred(_)));
+            if fails && attempt.lease.ensure_valid().await.is_ok() {
+                let key = deduplication_key(attempt);
+                let queued = onward.requeue_member(attempt, message, recipient, member, key);
+                *result = requeued_result(queued.await);
+            }
+        }
     }
 
     /// Requeues the message for the addresses that a recipient forwards to.

@@ -3,7 +3,11 @@
 use std::{fmt, sync::Arc};
 
 use mailrook_restored_accounts::current_account;
-use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, shard::QueuedEnvelope};
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError, batch_jobs,
+    meta::RecipientResolution,
+    shard::{LocalTarget, NewDeliveryJob, QueuedEnvelope, QueuedRecipient},
+};
 use mailrook_types::{Address, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -47,6 +51,33 @@ impl ReturnPaths {
         };
         let account = current_account(&*self.directory, owner.account).await?;
         Ok(account.map(|account| account.address))
+    }
+
+    /// Jobs that take a bounce straight to the members of an alias, none of whom has a mailbox here.
+    /// If the local transport forwarded it, the queue would release the original too early.
+    pub(crate) async fn alias_jobs(&self, alias: &Address) -> Option<Vec<NewDeliveryJob>> {
+        // A catch-all must not get what the local transport may yet unwrap.
+        if alias.local.as_str().get(..3).is_some_and(|tag| tag.eq_ignore_ascii_case("SRS")) {
+            return None;
+        }
+        let resolution = self.directory.resolve(alias).await.ok()?;
+        let RecipientResolution::Local { accounts, elsewhere, external } = resolution else {
+            return None;
+        };
+        if !accounts.is_empty() || (elsewhere.is_empty() && external.len() < 2) {
+            return None;
+        }
+        let remote = elsewhere.into_iter().map(|address| (address, None));
+        let members = remote.chain(external.into_iter().map(|to| (to.address, to.account)));
+        let recipients = members.map(|(address, account)| QueuedRecipient {
+            address,
+            original_recipient: None,
+            notify: None,
+            last_diagnostic: None,
+            target: account.map(|account| LocalTarget { account, filing: None }),
+        });
+        // One member who gets the bounce is enough, so a huge alias needs no further batch.
+        batch_jobs(recipients.collect()).into_iter().next()
     }
 
     /// Original sender behind one of this cluster's SRS addresses. After a store error the result

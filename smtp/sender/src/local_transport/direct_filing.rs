@@ -9,7 +9,10 @@ use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, MailstoreCalls, PreparedActions,
     PreparedMessage, StoreError, TransmissionBegin,
     meta::{AccountRecord, LocalRecipient},
-    shard::{DirectFiling, Filing, QueuedEnvelope, QueuedRecipient, ScriptSelection, shard_query},
+    shard::{
+        DeduplicationKey, DirectFiling, Filing, QueuedEnvelope, QueuedMessageOrigin,
+        QueuedRecipient, ScriptSelection, shard_query,
+    },
 };
 use mailrook_trace::note_for;
 use mailrook_types::{AccountId, Flags, MailboxName};
@@ -19,7 +22,7 @@ use super::{
     resolution::{AddressTargets, account_record},
     results::{missing_result, refused_result, store_error_result, to_delivery_result},
 };
-use crate::{DeliveryAttempt, DeliveryResult};
+use crate::{DeliveryAttempt, DeliveryResult, last_resort::returned_copy_key};
 
 impl LocalTransport {
     /// Resolves a filing into a mailbox of `account`. It fails for good if the mailbox is gone, or
@@ -71,7 +74,7 @@ impl LocalTransport {
         let delivery = DeliveryRequest {
             message: Arc::clone(message),
             received: internal_date(envelope),
-            key: Some(deduplication_key(attempt)),
+            key: Some(filing_key(attempt, target)),
             // The shard requires scripts to have run only for transmissions, which have a start.
             begun: actions.is_some().then(TransmissionBegin::now),
             recipients: vec![MailboxRecipient {
@@ -158,6 +161,19 @@ impl LocalTransport {
         let list = self.mailstore.mailboxes(account).await?.unwrap_or_default();
         let exists = list.mailboxes.iter().any(|mailbox| mailbox.name == *name);
         Ok((!exists).then(|| refused_result("5.2.0", "the mailbox does not exist")))
+    }
+}
+
+/// Key of a filing. The queue deduplicates by address, so a returned forward is queued again after
+/// a rename. Both then have the same key.
+fn filing_key(attempt: &DeliveryAttempt, target: &LocalRecipient) -> DeduplicationKey {
+    let envelope = &attempt.job.envelope;
+    let is_returned = matches!(envelope.origin, QueuedMessageOrigin::LocalRedirect(_))
+        && envelope.custody.forwarded_by.is_none()
+        && target.mailbox.as_ref().is_none_or(MailboxName::is_inbox);
+    match is_returned {
+        true => returned_copy_key(&attempt.job, target.account),
+        false => deduplication_key(attempt),
     }
 }
 

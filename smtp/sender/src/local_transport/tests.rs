@@ -9,7 +9,7 @@ use mailrook_store_api::{
     shard::{JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, shard_query},
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{ReversePath, ShardId, StoreClientId, Timestamp};
+use mailrook_types::{ReversePath, ShardId, StoreClientId};
 use tokio::time::{Instant, sleep};
 
 use super::*;
@@ -504,4 +504,21 @@ async fn scheduled_mail_is_dated_by_its_delivery() {
     let uids = store.uids_by_flags(account, inbox, None, (none, none)).await;
     let entries = store.index(account, inbox, uids.unwrap().unwrap(), 1).await;
     assert!(entries.unwrap().unwrap()[0].internal_date >= release);
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_is_held_only_for_its_failed_member() {
+    let twin = twin().await;
+    let [group, user, small] = ["team@example.test", "user@example.test", "small@example.test"];
+    let targets = vec![address(user), address(small)];
+    twin.command(MetaCommand::AddAlias { address: address(group), targets }).await.unwrap();
+    let mut mail = mail(&[group]);
+    mail.envelope.reverse_path = ReversePath::Null;
+    mail.envelope.expires = Timestamp(0);
+    twin.enqueue(mail, None, None).await.unwrap();
+    let _runner = runner_of(&twin, courier_of(&twin));
+    until_only_held(&twin, 1).await;
+    let (jobs, _) = twin.list_jobs(SHARD, None, None, 10).await.unwrap();
+    assert_eq!(jobs[0].recipients[0].address, address(small));
+    assert_eq!(messages(&twin, user).await, 1);
 }

@@ -199,6 +199,32 @@ async fn failed_forward_reaches_its_owner_once_with_a_notice_per_job() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn forward_returns_once_despite_a_rename_between_its_failures() {
+    let site = Site::new().await;
+    site.enqueue(site.forward(&[REFUSING], false)).await;
+    assert_eq!(site.run().await, []);
+    let (from, to) = (address(ANN), address("anna@example.test"));
+    change(&site.rig, MetaCommand::RenameAccount { from, to }).await;
+    site.enqueue(site.forward(&["other@refusing.test"], false)).await;
+    assert_eq!(site.run().await, []);
+    assert_eq!(site.count(site.ann, "INBOX").await, 3, "one copy and two notices");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_bounce_to_an_alias_with_remote_members_holds_the_original() {
+    let (site, alias) = (Site::new().await, "info@example.test");
+    let targets = vec![address("member@refusing.test"), address("member@one.test")];
+    change(&site.rig, MetaCommand::AddAlias { address: address(alias), targets }).await;
+    (site.rig.remotes).set_behaviour("one.test", RemoteBehaviour::Refuses);
+    site.enqueue(site.mail(alias, &[REFUSING])).await;
+    assert_undeliverable(&site.run().await, REFUSING);
+    (site.rig.remotes).set_behaviour("one.test", RemoteBehaviour::Accepts);
+    site.release_all().await;
+    site.run().await;
+    assert_eq!(site.rig.remotes.delivered(), ["member@one.test"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn expired_forward_reaches_its_owner() {
     let site = Site::new().await;
     (site.rig.remotes).set_behaviour("slow.test", RemoteBehaviour::Defers);
