@@ -139,7 +139,7 @@ impl<'a> DeliveryContext<'a> {
         self.direct.and_then(|direct| direct.release_at)
     }
 
-    fn conditions(&self, has_held_copies: bool) -> DeliveryConditions<'_> {
+    fn conditions(&self, has_held_copies: bool, named: usize) -> DeliveryConditions<'_> {
         let service = self.trace.service;
         DeliveryConditions {
             id: self.trace.id,
@@ -147,6 +147,7 @@ impl<'a> DeliveryContext<'a> {
             has_queue: self.shared.outgoing.is_some(),
             is_mail_program: self.permission.is_some() || service == SmtpServiceKind::Submission,
             has_held_copies,
+            named,
         }
     }
 }
@@ -226,7 +227,7 @@ async fn try_deliver(
     let mailstore = &*shared.dependencies.mailstore;
     mailstore.resolve_subaddresses(&mut plan.recipients).await;
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
-    let conditions = context.conditions(prepared.has_held_copies);
+    let conditions = context.conditions(prepared.has_held_copies, named);
     let queues_first = conditions.is_mail_program && context.release_at().is_none();
     if queues_first {
         let remote = remote_parts(&prepared.rcpts);

@@ -68,8 +68,13 @@ pub(crate) async fn apply_envelope_changes(
                         }
                         rcpts.push(added);
                     }
-                    // The recipient cannot be resolved now.
-                    Err(reply) if reply.code == ReplyCode::LocalError451 => return Err(reply),
+                    // The recipient cannot be resolved now, or is full and there is no queue.
+                    Err(reply)
+                        if reply.code == ReplyCode::LocalError451
+                            || reply.enhanced == Some(EnhancedCode::MAILBOX_FULL) =>
+                    {
+                        return Err(reply);
+                    }
                     Err(reply) => {
                         count(&context.shared.metrics.additions_missed);
                         warn!(mail = id, %address, %reply, "cannot deliver to a recipient that a filter added");
@@ -144,11 +149,11 @@ impl RecipientAddition<'_> {
         );
         let route = policy::recipient::resolve_recipient(self.lookup, path).await?;
         transaction::check_count(rcpts, &route)?;
-        // There is one reply for all recipients, so a full mailbox here would defer the message for
-        // the client's own recipients too. The same applies to the following checks.
-        let mailstore = &*shared.dependencies.mailstore;
-        let (size, has_queue) = (octets.len() as u64, shared.outgoing.is_some());
-        policy::quota::check_address(mailstore, &route, size, has_queue).await?;
+        // Otherwise the queue takes the copy for a full mailbox.
+        if shared.outgoing.is_none() {
+            let mailstore = &*shared.dependencies.mailstore;
+            policy::quota::check_address(mailstore, &route, octets.len() as u64, false).await?;
+        }
         let added = AcceptedRecipient { resolved: route, notify, original };
         // The client could not know that the message had to be encoded.
         let leaves = !added.resolved.is_local();

@@ -31,6 +31,8 @@ pub(crate) struct DeliveryConditions<'a> {
     pub(crate) is_mail_program: bool,
     /// True if copies have been queued on hold, which a failure reply would contradict.
     pub(crate) has_held_copies: bool,
+    /// Number of recipients that the client named. A filter has added the rest.
+    pub(crate) named: usize,
 }
 
 /// SMTP replies for a message, and the recipients that the queue must deliver to.
@@ -61,7 +63,16 @@ impl DeliveryDecision {
         plan: &DeliveryPlan,
         outcomes: &CopyOutcomes,
     ) -> DeliveryDecision {
-        let deferred = deferred_copies(conditions, rcpts, outcomes);
+        let mut deferred = deferred_copies(conditions, rcpts, outcomes);
+        if conditions.has_queue && conditions.service == SmtpServiceKind::Lmtp {
+            // An added recipient has no reply of its own, so its deferral would be everybody's.
+            let named = || plan.copies_of_rcpt.iter().take(conditions.named).flatten();
+            let is_added = |copy: &usize| named().all(|other| other != copy);
+            deferred.extend(
+                (0..outcomes.len())
+                    .filter(|copy| is_over_quota(&outcomes[*copy]) && is_added(copy)),
+            );
+        }
         let is_deferred = |copy: &&usize| deferred.contains(*copy);
         let mut decision = DeliveryDecision {
             replies: Vec::with_capacity(rcpts.len()),
@@ -246,6 +257,11 @@ pub(crate) fn is_delivered(outcome: &Result<DeliveryOutcome, StoreError>) -> boo
     matches!(outcome, Ok(Delivered(_) | Duplicate(_)))
 }
 
+fn is_over_quota(outcome: &Result<DeliveryOutcome, StoreError>) -> bool {
+    use CommandRefusal::{Limit, OverQuota};
+    matches!(outcome, Ok(DeliveryOutcome::Refused(OverQuota | Limit(_))))
+}
+
 /// Copies for over-quota accounts that are left to the queue because other recipients get the
 /// message. With a single reply, the client would otherwise retry until the last account has space,
 /// and finally bounce the message for all recipients. With LMTP, each recipient has its own reply
@@ -259,9 +275,8 @@ fn full_copies<'a>(
     let is_possible = conditions.has_queue && conditions.service != SmtpServiceKind::Lmtp;
     let is_mail_program = conditions.is_mail_program;
     let is_full = move |outcome: &Result<DeliveryOutcome, StoreError>| match outcome {
-        Ok(DeliveryOutcome::Refused(CommandRefusal::OverQuota | CommandRefusal::Limit(_))) => true,
         Err(StoreError::Full(_)) => is_mail_program,
-        _ => false,
+        _ => is_over_quota(outcome),
     };
     let indexed = outcomes.iter().enumerate().filter(move |_| is_possible);
     indexed.filter_map(move |(index, outcome)| is_full(outcome).then_some(index))

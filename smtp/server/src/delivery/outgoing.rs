@@ -126,11 +126,10 @@ pub(super) async fn enqueue(
     };
     let is_external = |part: &QueuedPart| !prepared.rcpts[part.rcpt].resolved.external.is_empty();
     let defers = (queued.iter()).any(|part| !part.deferred_copies.is_empty() || is_external(part));
-    let keeps_provenance = defers && can_keep_provenance(context, prepared).await?;
-    let level = context.shared.dependencies.mailstore.has_feature(Feature::QueuedJunk);
-    let keeps_enforcement = keeps_provenance
-        && !prepared.enforced_junk.is_empty()
-        && matches!(timeout(LEVEL_TIMEOUT, level).await, Ok(Ok(true)));
+    let keeps_enforcement =
+        defers && !prepared.enforced_junk.is_empty() && can_keep_enforcement(context).await?;
+    let keeps_provenance =
+        keeps_enforcement || (defers && can_keep_provenance(context, prepared).await?);
     let enqueuer = MessageEnqueuer {
         outgoing,
         builder: OutgoingMessageBuilder {
@@ -170,6 +169,14 @@ pub(super) async fn enqueue(
     let enqueued = enqueuer.enqueue(&recipients, transmission).await?;
     crate::message_trace::note_queued(&recipients, context.release_at(), hold);
     Ok(enqueued)
+}
+
+/// True if the queue can record that a rule enforces Junk. Fails while that is unknown, because a
+/// script could override the rule.
+async fn can_keep_enforcement(context: &DeliveryContext<'_>) -> Result<bool, StoreError> {
+    let level = context.shared.dependencies.mailstore.has_feature(Feature::QueuedJunk);
+    let unknown = |_| StoreError::Unavailable("cannot read the feature level".to_owned());
+    timeout(LEVEL_TIMEOUT, level).await.map_err(unknown)?
 }
 
 /// True if the cluster's feature level supports Sieve. Once support is known, no request is needed.

@@ -237,6 +237,9 @@ impl RecipientLookup<'_> {
     ) -> Result<RecipientRoute, SmtpReply> {
         let (targets, remote, external) = match resolution {
             RecipientResolution::Local { accounts, elsewhere, external } => {
+                if self.outgoing.is_none() {
+                    Box::pin(relay::check_postmasters(self.directory, &elsewhere)).await?;
+                }
                 if !(elsewhere.is_empty() && external.is_empty()) {
                     relay::check_forward(self.outgoing).await?;
                 }
@@ -401,6 +404,25 @@ mod tests {
             is_report: false,
         };
         let refused = resolve_recipient(lookup, path).await.unwrap_err();
+        assert_eq!(refused.code, ReplyCode::LocalError451);
+    }
+
+    #[tokio::test]
+    async fn vacant_postmaster_is_deferred_without_a_queue() {
+        let store = mailrook_store_memory::MemoryCluster::new();
+        let hostname = Domain::parse("example.test").unwrap();
+        store.command(MetaCommand::AddDomain(hostname.clone())).await.unwrap();
+        let lookup = RecipientLookup {
+            directory: &store,
+            hostname: &hostname,
+            outgoing: None,
+            authenticated: false,
+            is_site_client: false,
+            is_local_program: false,
+            local_mail_to: None,
+            is_report: false,
+        };
+        let refused = resolve_recipient(lookup, ForwardPath::Postmaster).await.unwrap_err();
         assert_eq!(refused.code, ReplyCode::LocalError451);
     }
 

@@ -6,7 +6,7 @@
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, meta::meta_query};
-use mailrook_types::Domain;
+use mailrook_types::{Address, Domain};
 
 use super::store_unreachable;
 use crate::outgoing::OutgoingQueue;
@@ -47,6 +47,21 @@ pub(crate) async fn check_forward(outgoing: Option<&OutgoingQueue>) -> Result<()
     let text =
         "this address forwards to a remote recipient, but outbound mail is disabled on this server";
     can_enqueue(outgoing.ok_or_else(|| relay_refusal(text.to_owned()))?).await
+}
+
+/// Defers mail for a postmaster without a recipient, on a server that has no queue in which it could
+/// wait. That is the only local address among an alias's `remote` targets.
+pub(crate) async fn check_postmasters(
+    directory: &dyn AccountDirectory,
+    remote: &[Address],
+) -> Result<(), SmtpReply> {
+    for to in remote.iter().filter(|to| to.local.as_str() == "postmaster") {
+        if directory.has_domain(&to.domain).await.map_err(|error| store_unreachable(&error))? {
+            let text = format!("{to} has no recipient yet, try again later");
+            return Err(SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::SYSTEM, text));
+        }
+    }
+    Ok(())
 }
 
 /// Checks whether mail can be queued, which requires that all nodes have been upgraded.

@@ -125,10 +125,7 @@ async fn without_recipients_a_message_is_dropped() {
 async fn a_filter_opens_no_relay_and_its_mistakes_lose_nothing() {
     let rig = rig().await;
     let mut client = client(&rig).await;
-    let size = "x".repeat(1_000);
-    for added in
-        ["+x@elsewhere.test", "+nobody@example.test", &format!("+small@example.test\n{size}")]
-    {
+    for added in ["+x@elsewhere.test", "+nobody@example.test"] {
         // The others get it.
         let before = rig.count(ONE).await;
         client.message(ONE, added, "250").await;
@@ -138,7 +135,7 @@ async fn a_filter_opens_no_relay_and_its_mistakes_lose_nothing() {
         client.message(ONE, &instead, "451 4.3.0").await;
         assert_eq!(rig.count(ONE).await, before + 1);
     }
-    assert_eq!((rig.jobs().await, rig.count("small@example.test").await), (0, 0));
+    assert_eq!(rig.jobs().await, 0);
     // A local address may forward there, and a user may send there.
     client.message(ONE, "+away@example.test", "250").await;
     let mut user = user(&rig).await;
@@ -200,6 +197,19 @@ async fn a_binary_message_is_not_refused_for_whom_the_filter_adds() {
     client.talk("S: 250").await;
     assert_eq!((counts(&rig).await, rig.jobs().await), ((0, 1), 0));
     assert_eq!(rig.metric("additions_missed"), 1);
+}
+
+#[tokio::test]
+async fn copy_for_a_full_added_recipient_is_queued() {
+    for service in [SmtpServiceKind::Mx, SmtpServiceKind::Lmtp] {
+        let rig = rig().await;
+        let mut client = rig.connect(service);
+        client.hello().await;
+        let text = format!("+small@example.test\n{}", "x".repeat(1_000));
+        client.message(ONE, &text, "250").await;
+        assert_eq!(rig.count(ONE).await, 1);
+        assert_eq!(rig.queued().await[0].to(), ["small@example.test"]);
+    }
 }
 
 #[tokio::test]

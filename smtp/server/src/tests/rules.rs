@@ -589,6 +589,21 @@ async fn enforced_rule_keeps_a_queued_copy_in_junk_from_level_16() {
 }
 
 #[tokio::test]
+async fn enforced_junk_is_not_queued_while_the_level_is_unknown() {
+    let rig = Rig::open().await;
+    enforce(&rig, Action::Junk, Conditions { origin: Origin::Any, ..subject() }).await;
+    let mut user = super::submission::user(&rig).await;
+    user.talk(&format!(
+        "C: MAIL FROM:<{USER1}>\nS: 250\nC: RCPT TO:<{USER2}>\nS: 250\nC: DATA\nS: 354\nSubject: offer"
+    ))
+    .await;
+    rig.twin.set_reachable(false);
+    user.talk("C: .\nS: 451").await;
+    rig.twin.set_reachable(true);
+    assert_eq!(rig.jobs().await, 0);
+}
+
+#[tokio::test]
 async fn enforced_rule_on_an_alias_covers_the_addresses_that_lead_to_it() {
     let rig = Rig::open().await;
     let [outer, mixed] = ["outer@example.test", "mixed@example.test"];

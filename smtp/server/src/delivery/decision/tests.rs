@@ -12,6 +12,7 @@ const USER: DeliveryConditions<'_> = DeliveryConditions {
     has_queue: true,
     is_mail_program: true,
     has_held_copies: false,
+    named: usize::MAX,
 };
 
 const OTHER_SYSTEM: DeliveryConditions<'_> =
