@@ -61,7 +61,7 @@ pub(super) struct VerdictDetails {
 pub(super) struct TextOrigin {
     /// Key of the author's domain.
     pub(super) domain: Option<u64>,
-    /// True if the authenticated author is the organisation that the text speaks for.
+    /// True if the authenticated author is reputable, or the organisation that the text speaks for.
     pub(super) is_owner: bool,
 }
 
@@ -189,8 +189,7 @@ impl StoredVerdict {
         let is_same_domain = origin.domain.is_some() && origin.domain == details.domain;
         let was_imitated =
             origin.is_owner && !(is_same_domain && self.proof == AuthorProof::Passed);
-        let shares_only_footer =
-            is_same_domain && details.text.is_some_and(|known| !text.opens_like(&known));
+        let shares_only_footer = details.text.is_some_and(|known| !text.opens_like(&known));
         was_imitated || shares_only_footer
     }
 

@@ -112,9 +112,11 @@ impl StandingQuery<'_> {
             let origin = || TextOrigin {
                 domain: author.domain_key(*account),
                 is_owner: proof == AuthorProof::Passed
-                    && self.content.zip(author.address.as_ref()).is_some_and(|(content, from)| {
-                        speaks_for(content, from.domain.as_str(), self.is_reputable)
-                    }),
+                    && author.domain_key(*account).is_some()
+                    && (self.is_reputable
+                        || self.content.zip(author.address.as_ref()).is_some_and(
+                            |(content, from)| speaks_for(content, from.domain.as_str()),
+                        )),
             };
             let keys = author.keys(*account);
             if let Some(standing) = history.standing(&keys, proof, self.text, origin) {

@@ -98,9 +98,9 @@ fn is_notification(facts: &ContentFacts<'_>, authentication: &AuthenticationResu
         && reply_to::free_address(facts).is_none()
 }
 
-/// True if a message links to the organisation of `domain`, which is reputable or named in its
-/// prose. A throwaway domain is neither.
-pub(crate) fn speaks_for(content: &MessageContent, domain: &str, is_reputable: bool) -> bool {
+/// True if a message links to the organisation of `domain`, and names it in its prose. A
+/// throwaway domain is not named.
+pub(crate) fn speaks_for(content: &MessageContent, domain: &str) -> bool {
     let owner = organisation(domain);
     if reply_to::is_free_provider(domain) || !link::leads_to(content, owner) {
         return false;
@@ -111,7 +111,7 @@ pub(crate) fn speaks_for(content: &MessageContent, domain: &str, is_reputable: b
     let mut letters: String = prose.collect();
     letters.retain(char::is_alphanumeric);
     let name = first_label(owner).replace('-', "");
-    is_reputable || (name.len() >= NAME_BYTES_MIN && letters.contains(&name))
+    name.len() >= NAME_BYTES_MIN && letters.contains(&name)
 }
 
 pub(super) fn display_name(facts: &ContentFacts<'_>) -> String {
