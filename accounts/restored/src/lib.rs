@@ -23,9 +23,22 @@ pub async fn bound_account(
     directory: &dyn AccountDirectory,
     (id, created): (AccountId, Timestamp),
 ) -> Result<Option<Box<AccountRecord>>, StoreError> {
-    let record = current_account(directory, id).await?;
     // After a restore into another cluster, a stranger may have the ID.
-    Ok(record.filter(|it| it.id != id || it.created == created))
+    if let Some(record) = directory.account_by_id(id).await?.filter(|it| it.created == created) {
+        return Ok(Some(record));
+    }
+    // The origin has the format of the admin API's `restore_origin`.
+    let restored = directory.setting(&origin_setting(&format!("{id}-{}", created.0))).await?;
+    match restored.and_then(|value| AccountId::parse(&String::from_utf8_lossy(&value))) {
+        Some(restored) => current_account(directory, restored).await,
+        None => Ok(current_account(directory, id).await?.filter(|it| it.id != id)),
+    }
+}
+
+/// Name of the directory setting that holds the ID of the account restored from `origin`, which may
+/// be an account of another cluster.
+pub fn origin_setting(origin: &str) -> String {
+    format!("restored-{origin}")
 }
 
 /// Links `removed`, and its earlier restores that were removed too, to `restored`.

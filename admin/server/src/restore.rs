@@ -13,6 +13,7 @@ use mailrook_admin_api::{
 use mailrook_call_context::with_busy_wait_limit;
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
 use mailrook_recovery_state::AbandonedHistory;
+use mailrook_restored_accounts::origin_setting;
 use mailrook_sharing::MailboxRecreation;
 use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
@@ -58,11 +59,6 @@ fn refused(refusal: CommandRefusal) -> AdminError {
         }
         other => other.to_string(),
     })
-}
-
-/// Name of the directory setting that holds the id of the account restored from `origin`.
-pub(super) fn origin_setting(origin: &str) -> String {
-    format!("restored-{origin}")
 }
 
 fn mailbox_name(text: &str) -> Result<MailboxName, AdminError> {

@@ -17,7 +17,6 @@ use mailrook_types::{AccountId, Address, Feature, Rights};
 use super::{
     quota::{ShardTask, run_on_shards},
     request_handler::{AdminError, PAGE, RequestHandler},
-    restore::origin_setting,
 };
 
 /// Timeout for one account's forwarding: longer than a failover.
@@ -49,7 +48,7 @@ impl RequestHandler {
         let Some(origin) = self.directory.setting(&last_owner_setting(removed)).await? else {
             return Ok(false);
         };
-        let name = origin_setting(&String::from_utf8_lossy(&origin));
+        let name = restored_accounts::origin_setting(&String::from_utf8_lossy(&origin));
         let restored = self.directory.setting(&name).await?;
         Ok(restored == Some(user.to_string().into_bytes())
             && self.directory.account_by_id(removed).await?.is_none())

@@ -129,9 +129,13 @@ impl Attempt<'_> {
                 is_recorded &= self.record_earlier_names(&owner).await?;
                 names = namespaces.recorded_names(directory, &owner).await?;
             }
-            records.extend(names.map(|names| (owner, names)));
+            if let Some(mut names) = names {
+                // An entry outlives its name until the next save, and must not divert a computed name.
+                names.owners.retain(|name, _| chain.has_written(&owner, name));
+                records.push(names);
+            }
         }
-        let Some(bound) = records.iter().find_map(|it| it.1.owner(written)) else {
+        let Some(bound) = records.iter().find_map(|it| it.owner(written)) else {
             return Ok(is_recorded.then(|| internal.to_string()));
         };
         let owner = bound_account(directory, bound).await?;
@@ -139,21 +143,7 @@ impl Attempt<'_> {
         if owner.as_ref() == Some(&address) || self.mailbox_id(&internal).await?.is_some() {
             return Ok(Some(internal.to_string()));
         }
-        let Some(owner) = owner else {
-            return Ok(None);
-        };
-        // An entry outlives its name until the next save, and must not divert a computed name.
-        let store = &self.service.dependencies.store;
-        for (script_owner, mut names) in records {
-            let used = Box::pin(store.written_names(&script_owner))
-                .await
-                .map_err(|error| StoreError::Unavailable(error.to_string()))?;
-            names.owners.retain(|name, _| used.contains(name));
-            if names.owner(written) == Some(bound) {
-                return Ok(Some(format!("{}{mailbox}", owner_prefix(&owner))));
-            }
-        }
-        Ok(None)
+        Ok(owner.map(|owner| format!("{}{mailbox}", owner_prefix(&owner))))
     }
 
     /// Returns false if the directory refuses the record. That may last, so it defers no mail.
@@ -205,7 +195,12 @@ impl Attempt<'_> {
         }
         let list = mailstore.mailboxes(account).await?.unwrap_or_default();
         let found = list.mailboxes.into_iter().find(|it| it.status.id == folder.id);
-        Ok(found.map(|it| it.name))
+        match (found, at_path) {
+            (Some(found), _) => Ok(Some(found.name)),
+            // The folder was deleted, and then restored or created again.
+            (None, Some(id)) => Ok((!self.has_shares(id).await?).then(|| folder.path.clone())),
+            (None, None) => Ok(None),
+        }
     }
 
     async fn has_shares(&self, id: MailboxId) -> Result<bool, StoreError> {

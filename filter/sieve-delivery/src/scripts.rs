@@ -3,10 +3,15 @@
 //! An account's entry may be stale or missing: the shard then refuses the delivery, and the entry is
 //! reloaded. Entries of the site and of domains are checked against the directory for each message.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use mailrook_cache::{Cache, EvictionPolicy};
-use mailrook_sieve::{CompileErrors, CompileOptions, Script, ScriptRef, SetCompiler, compile};
+use mailrook_sieve::{
+    CompileErrors, CompileOptions, Script, ScriptRef, SetCompiler, compile, written_mailboxes,
+};
 use mailrook_sieve_mail::Setting;
 use mailrook_sieve_store::{
     AFTER, BEFORE, Forwarding, RuleFolder, SieveError, SieveSnapshot, SieveStore, blocked_senders,
@@ -40,6 +45,8 @@ pub(crate) struct ScriptSet {
     /// Folders of the webmail's rules, if these run.
     rule_folders: Vec<RuleFolder>,
     blocked_senders: Vec<Address>,
+    /// Mailbox names in the scripts, as they are written.
+    written_names: BTreeSet<String>,
 }
 
 /// Script with its place in a chain.
@@ -68,6 +75,7 @@ pub(crate) struct Chain {
     /// Scripts that no longer compile. They are left out.
     pub(crate) failures: Vec<Failure>,
     own: Option<Arc<ScriptSet>>,
+    of_domain: Option<Arc<ScriptSet>>,
     site: Option<Arc<ScriptSet>>,
 }
 
@@ -154,7 +162,7 @@ impl ScriptCache {
         }
         chain.push_shared(of_domain.as_deref(), domain.as_str(), AFTER);
         chain.push_shared(site.as_deref(), "site", AFTER);
-        Ok(Chain { own, site, ..chain })
+        Ok(Chain { own, of_domain, site, ..chain })
     }
 
     async fn shared(
@@ -177,6 +185,7 @@ impl ScriptCache {
         let scripts = self.store.shared_scripts(domain).await?;
         let set = compile_off_thread(move || ScriptSet {
             state: version,
+            written_names: scripts.iter().flat_map(|it| written_mailboxes(&it.text)).collect(),
             by_name: (scripts.into_iter())
                 .map(|script| (script.name, compiled(&script.text)))
                 .collect(),
@@ -250,6 +259,16 @@ impl Chain {
             owners.push(PolicySubject::Site);
         }
         owners
+    }
+
+    /// True if a script of `owner` has this mailbox name.
+    pub(crate) fn has_written(&self, owner: &PolicySubject, name: &str) -> bool {
+        let set = match owner {
+            PolicySubject::Account(_) => &self.own,
+            PolicySubject::Domain(_) => &self.of_domain,
+            PolicySubject::Site | PolicySubject::Alias(_) => &self.site,
+        };
+        set.as_ref().is_some_and(|set| set.written_names.contains(name))
     }
 
     /// Returns the folder that the webmail's rules mean by `path`, in the script at `index`. Of a
@@ -353,6 +372,9 @@ impl ScriptSet {
                 set.rule_folders.extend(rule_folders(text));
                 set.blocked_senders.extend(blocked_senders(text));
             }
+            if script.is_ok() {
+                set.written_names.extend(written_mailboxes(text));
+            }
             set.by_name.insert(info.name.clone(), script);
         }
         set
@@ -367,7 +389,8 @@ impl ScriptSet {
         let bytes = scripts.iter().map(|script| script.memory_bytes());
         let folders =
             self.rule_folders.iter().map(|it| size_of::<RuleFolder>() + it.path.as_str().len());
-        ENTRY_OVERHEAD_BYTES + bytes.chain(folders).sum::<usize>()
+        let names = self.written_names.iter().map(|name| size_of::<String>() + name.len());
+        ENTRY_OVERHEAD_BYTES + bytes.chain(folders).chain(names).sum::<usize>()
     }
 }
 

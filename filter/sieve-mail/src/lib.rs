@@ -29,7 +29,7 @@ mod writer;
 pub use delivery_fields::{SPAM_FLAG, delivery_prefix, split_delivery_fields, without_spam_status};
 pub use failure::{ScriptFailure, Setting};
 pub use notify::notification;
-pub use redirect::{MARK_FIELD, is_redirect_loop};
+pub use redirect::{MARK_FIELD, is_from_any, is_redirect_loop};
 pub use reject::{reject_notice, reject_reply_text};
 pub use suppression::Suppression;
 pub use trigger::{SenderTrust, Trigger, header_recipients, parse_mailbox};

@@ -1,7 +1,9 @@
-//! Loop control for `redirect` (RFC 5228 §4.2).
+//! Loop control and blocked senders for `redirect` (RFC 5228 §4.2).
 
 use mailrook_mime::parse_header_fields;
 use mailrook_types::Address;
+
+use crate::parse_mailbox;
 
 /// Field in which each delivery and redirect records the account's address (RFC 9228).
 pub const MARK_FIELD: &str = "Delivered-To";
@@ -19,4 +21,13 @@ pub fn is_redirect_loop(header: &[u8], owner: &Address, target: &Address) -> boo
         let is_mark = |address: &String| mark.eq_ignore_ascii_case(address.as_bytes());
         hops + 1 >= HOPS_MAX || addresses.iter().any(is_mark)
     })
+}
+
+/// True if the author in `From` is one of `addresses`, which are in lower case.
+pub fn is_from_any(header: &[u8], addresses: &[Address]) -> bool {
+    !addresses.is_empty()
+        && parse_header_fields(header)
+            .find(|field| field.has_name("From"))
+            .and_then(|field| parse_mailbox(&String::from_utf8_lossy(field.value)))
+            .is_some_and(|(_, author)| addresses.contains(&author.to_lowercase()))
 }

@@ -10,7 +10,7 @@ use mailrook_namespaces::{BindingWindow, ScriptNames};
 use mailrook_policies as policies;
 use mailrook_restored_accounts::bound_account;
 use mailrook_sharing::guest_access::{OTHER_USERS, parse_shared_name};
-use mailrook_sieve::written_mailboxes;
+use mailrook_sieve::{locate_mailbox_warnings, written_mailboxes};
 use mailrook_store_api::{
     StoreError,
     meta::{MetaRefusal, PolicyKey, PolicyKind, PolicySubject},
@@ -22,8 +22,9 @@ use crate::{Diagnostic, ScriptSelection, SieveError, SieveStore};
 /// Owner of a name whose meaning is unknown. No account has this ID, so the user keeps the mail.
 const NOBODY: (AccountId, Timestamp) = (AccountId(u64::MAX), Timestamp(0));
 
-/// Attempts at changing a record that others change too.
-const ATTEMPTS_MAX: usize = 8;
+/// Attempts at changing a record that others change too. Each conflict is another save's success, and
+/// a save writes twice, so this is enough for 64 saves at once.
+const ATTEMPTS_MAX: usize = 128;
 
 /// Time after which an interrupted save has either stored its script or never will.
 const LEASE_TIME: Duration = Duration::from_hours(24);
@@ -31,7 +32,10 @@ const LEASE_TIME: Duration = Duration::from_hours(24);
 /// Entry of [`ScriptNames::leases`].
 type Lease = (u64, Timestamp);
 
-type LeaseAndWarnings = (Option<Lease>, Vec<Diagnostic>);
+/// Mailbox name, with a message about it.
+type Warning = (String, String);
+
+type LeaseAndWarnings = (Option<Lease>, Vec<Warning>);
 
 impl SieveStore {
     /// Records the present meaning of the names in scripts that an earlier release saved.
@@ -57,6 +61,7 @@ impl SieveStore {
 
     /// Binds the unrecorded names that a restored script adds to [`NOBODY`], because their addresses
     /// may have changed owner since the backup. Removes no entry: other scripts may follow.
+    /// An inherited prefix applies even if a save has created a record since the restore began.
     /// Returns the lease for [`Self::end_lease`].
     pub(crate) async fn record_restored_names(
         &self,
@@ -69,13 +74,20 @@ impl SieveStore {
         if written.is_empty() || !self.mailstore.has_feature(Feature::Policies).await? {
             return Ok(None);
         }
+        let inherited = self.or_inherited(None, &owner).await?;
+        let mut shared = written;
+        shared.retain(|name| !name.starts_with(OTHER_USERS) && inherited.is_shared(name));
         for _ in 0..ATTEMPTS_MAX {
             let (recorded, version) = self.get_names(&owner).await?;
-            if addresses.is_empty() && recorded.as_ref().is_none_or(|it| it.names.is_empty()) {
+            let has_names = recorded.as_ref().is_some_and(|it| !it.names.is_empty());
+            if addresses.is_empty() && shared.is_empty() && !has_names {
                 return Ok(None);
             }
             let existing = self.written_names(&owner).await?;
-            let mut names = self.or_inherited(recorded, &owner).await?;
+            let mut names = recorded.unwrap_or_else(|| inherited.clone());
+            for name in shared.difference(&existing) {
+                names.names.entry(name.clone()).or_insert(true);
+            }
             for (name, address) in &addresses {
                 if !existing.contains(name) && !has_variable(address) {
                     names.owners.entry(name.clone()).or_insert(NOBODY);
@@ -118,7 +130,7 @@ impl SieveStore {
             if let Some((lease, warnings)) = recorded {
                 let saved = save.await;
                 Box::pin(self.end_lease(owner, lease, saved.as_ref().err())).await;
-                return Ok((saved?, warnings));
+                return Ok((saved?, locate(text, warnings).await?));
             }
         }
         Err(contended())
@@ -242,7 +254,7 @@ impl SieveStore {
                         warnings.push(keeps_owner(&name, meant.is_some()));
                         after.owners.insert(name, former);
                     } else {
-                        warnings.push(warning(format!("{name:?} now means another account")));
+                        warnings.push(warning(&name, "now means another account"));
                     }
                 }
                 // A sweep keeps every owner, since a restore stores the record before the scripts.
@@ -384,31 +396,38 @@ async fn names_in(texts: Vec<Vec<u8>>) -> Result<BTreeSet<String>, StoreError> {
     parsing.await.map_err(|error| StoreError::Internal(error.to_string()))
 }
 
+/// Finds the lines of warnings, on a blocking thread.
+async fn locate(text: &[u8], warnings: Vec<Warning>) -> Result<Vec<Diagnostic>, StoreError> {
+    if warnings.is_empty() {
+        return Ok(Vec::new());
+    }
+    let text = text.to_vec();
+    let parsing = tokio::task::spawn_blocking(move || locate_mailbox_warnings(&text, warnings));
+    parsing.await.map_err(|error| StoreError::Internal(error.to_string()))
+}
+
 /// Omits the owner's new address, which the user may have no right to know.
-fn keeps_owner(name: &str, has_owner: bool) -> Diagnostic {
+fn keeps_owner(name: &str, has_owner: bool) -> Warning {
     let meaning = match has_owner {
         true => "still means the account that had this address before",
         false => "gets no mail, because the account that it meant is removed or unknown",
     };
-    warning(format!(
-        "{name:?} {meaning}; to mean the address's current owner, remove the name from all \
-         scripts, save them, and add it again"
-    ))
+    let remedy = "remove the name from all scripts, save them, and add it again";
+    warning(name, &format!("{meaning}; to mean the address's current owner, {remedy}"))
 }
 
-fn stays_personal(name: &str) -> Diagnostic {
+fn stays_personal(name: &str) -> Warning {
     let shared = format!("{OTHER_USERS}ADDRESS/FOLDER");
-    warning(format!("{name:?} stays a personal folder; for a shared one, write {shared:?}"))
+    warning(name, &format!("stays a personal folder; for a shared one, write {shared:?}"))
 }
 
 /// Each recipient has their own layout and domain, so such a name cannot be bound to one account.
-fn follows_no_rename(name: &str) -> Diagnostic {
+fn follows_no_rename(name: &str) -> Warning {
     let shared = format!("{OTHER_USERS}ADDRESS/FOLDER");
-    warning(format!(
-        "{name:?} means whoever has that name at delivery; to follow one account, write {shared:?}"
-    ))
+    let remedy = format!("to follow one account, write {shared:?}");
+    warning(name, &format!("means whoever has that name at delivery; {remedy}"))
 }
 
-fn warning(message: String) -> Diagnostic {
-    Diagnostic { line: 1, column: 1, message }
+fn warning(name: &str, predicate: &str) -> Warning {
+    (name.to_owned(), format!("{name:?} {predicate}"))
 }

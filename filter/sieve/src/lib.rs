@@ -61,4 +61,4 @@ pub use message::Message;
 pub use outcome::{DuplicateId, DuplicateRecord, Outcome, Run, RuntimeError, TraceEntry};
 pub use script::{CompileOptions, Script};
 pub use set_compiler::SetCompiler;
-pub use syntax::{filing_targets, rename_mailboxes, written_mailboxes};
+pub use syntax::{filing_targets, locate_mailbox_warnings, rename_mailboxes, written_mailboxes};

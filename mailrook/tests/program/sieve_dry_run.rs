@@ -202,3 +202,13 @@ fn sieve_notify_is_suppressed_for_spam() {
     let (_, report) = Files::new(script, format!("X-Spam-Status: Yes\n{MESSAGE}")).json("");
     assert_eq!(report["actions"][0]["suppressed"], "spam");
 }
+
+#[test]
+fn dry_run_forwards_nothing_from_a_blocked_sender() {
+    let script = r#"# Mailrook webmail rules
+# rule: {"id":"blocked-senders","isEnabled":true,"conditions":[{"field":"from","operator":"is","value":"bob@example.net"}]}
+redirect "carol@example.com";
+"#;
+    let (_, report) = Files::new(script, MESSAGE).json("");
+    assert_eq!(report["actions"][0]["suppressed"], "blocked_sender", "{report}");
+}

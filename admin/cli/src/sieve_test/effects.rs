@@ -2,9 +2,9 @@
 
 use mailrook_sieve::{Action, ActionKind, Message, Store, Vacation};
 use mailrook_sieve_mail::{
-    GeneratedMail, Suppression, Trigger, check_vacation, is_redirect_loop, notification,
-    parse_mailbox, reject_notice, reject_reply_text, split_delivery_fields, vacation_period,
-    vacation_reply,
+    GeneratedMail, Suppression, Trigger, check_vacation, is_from_any, is_redirect_loop,
+    notification, parse_mailbox, reject_notice, reject_reply_text, split_delivery_fields,
+    vacation_period, vacation_reply,
 };
 use mailrook_types::{Address, RecipientDelimiters, ReversePath};
 
@@ -15,6 +15,7 @@ pub(super) fn describe(
     message: &Message<'_>,
     trigger: &Trigger<'_>,
     account: &AssumedAccount<'_>,
+    blocked: &[Address],
 ) -> Vec<Effect> {
     let is_junk = |action: &Action| {
         let ActionKind::Store(request) = &action.kind else {
@@ -30,7 +31,7 @@ pub(super) fn describe(
         let effect = match &action.kind {
             ActionKind::Store(request) => Effect { content: content(), ..store(request, account) },
             ActionKind::Redirect { address } => {
-                let obstacle = redirect_obstacle(address, trigger, account.delimiters);
+                let obstacle = redirect_obstacle(address, trigger, account.delimiters, blocked);
                 Effect {
                     action: "redirect",
                     to: vec![address.clone()],
@@ -84,6 +85,7 @@ fn redirect_obstacle(
     address: &str,
     trigger: &Trigger<'_>,
     delimiters: RecipientDelimiters,
+    blocked: &[Address],
 ) -> Option<(&'static str, &'static str)> {
     let Ok(target) = Address::parse_lenient(address) else {
         return Some(("invalid_address", "the address is invalid"));
@@ -95,6 +97,8 @@ fn redirect_obstacle(
     let (_, received) = split_delivery_fields(trigger.message);
     if trigger.is_spam {
         Some(("spam", "spam is not forwarded"))
+    } else if is_from_any(received, blocked) {
+        Some(("blocked_sender", "the sender is blocked"))
     } else if is_owner(&target) || users.iter().any(is_owner) {
         Some(("loop", "mail loop: the target is the account itself"))
     } else if is_redirect_loop(received, trigger.owner, &target) {

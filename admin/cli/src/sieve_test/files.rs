@@ -3,11 +3,12 @@
 use std::{
     fs,
     io::{self, Read},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
 use mailrook_sieve::{CompileErrors, CompileOptions, Script, ScriptRef, compile};
+use mailrook_types::Address;
 
 use super::report::{Effect, Problem};
 use crate::message_files;
@@ -24,24 +25,34 @@ pub(super) fn load_script(path: &Path) -> Result<Compiled, Problem> {
     Ok(compile(&source, &CompileOptions::default()).map(Arc::new))
 }
 
-/// Loads an included script from `NAME.sieve` or `NAME`. For `:global`, searches the subdirectory
-/// `global` first.
+/// Lists the senders that the webmail's rules block, in a script or one that it includes.
+pub(super) fn blocked_senders(path: &Path, script: &Script, directory: &Path) -> Vec<Address> {
+    let personal = script.includes().iter().filter(|it| !it.global);
+    let paths = personal.filter_map(|it| find_included(directory, it)).chain([path.to_owned()]);
+    let texts = paths.filter_map(|path| fs::read(path).ok());
+    texts.flat_map(|text| mailrook_sieve_store::blocked_senders(&text)).collect()
+}
+
 pub(super) fn load_included(
     directory: &Path,
     reference: &ScriptRef,
 ) -> Result<Option<Compiled>, Problem> {
+    find_included(directory, reference).map(|path| load_script(&path)).transpose()
+}
+
+/// Finds an included script as `NAME.sieve` or `NAME`. For `:global`, searches the subdirectory
+/// `global` first.
+fn find_included(directory: &Path, reference: &ScriptRef) -> Option<PathBuf> {
     let name = &reference.name;
     // A script must not read files outside the directory.
     if name.contains('/') {
-        return Ok(None);
+        return None;
     }
     let global = reference.global.then(|| directory.join("global"));
     let directories = global.into_iter().chain([directory.to_owned()]);
     directories
         .flat_map(|place| [place.join(format!("{name}.sieve")), place.join(name)])
         .find(|path| path.is_file())
-        .map(|path| load_script(&path))
-        .transpose()
 }
 
 /// Returns the message as SMTP would carry it: with CRLF, and without a BOM or an mbox `From` line.

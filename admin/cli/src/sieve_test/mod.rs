@@ -65,6 +65,13 @@ pub struct Arguments {
     out: Option<PathBuf>,
 }
 
+impl Arguments {
+    /// Directory of included scripts.
+    fn script_directory(&self) -> &Path {
+        self.scripts.as_deref().or(self.script.parent()).unwrap_or(Path::new("."))
+    }
+}
+
 /// Runs the command. The report is printed even if the test fails.
 pub fn run(arguments: &Arguments, output: &Output) -> Result<(), CliError> {
     let now = match &arguments.now {
@@ -110,7 +117,8 @@ fn test(
     let account = AssumedAccount::new(arguments, recipient, spam);
     let outcome =
         evaluate(arguments, &script, &message, &trigger, &account).map_err(run_failure)?;
-    report.actions = effects::describe(&outcome.actions, &message, &trigger, &account);
+    let blocked = files::blocked_senders(&arguments.script, &script, arguments.script_directory());
+    report.actions = effects::describe(&outcome.actions, &message, &trigger, &account, &blocked);
     report.trace = outcome.trace.into_iter().map(Into::into).collect();
     if let Some(directory) = &arguments.out {
         files::write_messages(directory, &mut report.actions).map_err(run_failure)?;
@@ -142,8 +150,7 @@ fn evaluate(
     input.environment.recipient_user = trigger.owner.local.as_str();
     input.trace = true;
     let name = arguments.script.display().to_string();
-    let beside_script = arguments.script.parent().unwrap_or(Path::new("."));
-    let directory = arguments.scripts.as_deref().unwrap_or(beside_script);
+    let directory = arguments.script_directory();
     let mut facts = Facts::default();
     // The engine limits the number of rounds.
     loop {

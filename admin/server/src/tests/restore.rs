@@ -345,3 +345,16 @@ async fn access_step_reveals_neither_password_hashes_nor_settings() {
     let setting = meta_query::setting("site-settings".to_owned()).request.encode();
     assert!(server.handler.read_access(&setting).await.is_err());
 }
+
+#[tokio::test]
+async fn script_binding_from_another_cluster_finds_the_restored_account() {
+    let server = with_account().await;
+    let (user, created) = (Address::parse(USER).unwrap(), Timestamp(1));
+    let id = server.twin.account_by_address(&user).await.unwrap().unwrap().id;
+    let foreign = mailrook_types::AccountId(id.0 + 100);
+    let bound = || mailrook_restored_accounts::bound_account(&server.twin, (foreign, created));
+    assert!(bound().await.unwrap().is_none());
+    let origin = mailrook_admin_api::restore_origin(foreign, created);
+    step(&server, RestoreStep::MarkRestored { origin }).await;
+    assert_eq!(bound().await.unwrap().unwrap().id, id);
+}

@@ -11,8 +11,7 @@ use mailrook_mime::{HeaderField, parse_header_fields};
 use mailrook_rules::{AliasAccess, AliasSender};
 use mailrook_sieve::{Action, ActionKind};
 use mailrook_sieve_mail::{
-    MARK_FIELD, Setting, is_redirect_loop, parse_mailbox, split_delivery_fields,
-    without_spam_status,
+    MARK_FIELD, Setting, is_from_any, is_redirect_loop, split_delivery_fields, without_spam_status,
 };
 use mailrook_sieve_store::SieveConfig;
 use mailrook_store_api::{
@@ -508,15 +507,6 @@ impl Planner<'_> {
         let event = Event::NotRedirected(target.to_owned(), why);
         self.plan.events.push(event);
     }
-}
-
-/// True if the author has one of these addresses.
-fn is_from_any(header: &[u8], addresses: &[Address]) -> bool {
-    !addresses.is_empty()
-        && parse_header_fields(header)
-            .find(|field| field.has_name("From"))
-            .and_then(|field| parse_mailbox(&String::from_utf8_lossy(field.value)))
-            .is_some_and(|(_, author)| addresses.contains(&author.to_lowercase()))
 }
 
 /// Returns the complete fields with this name.

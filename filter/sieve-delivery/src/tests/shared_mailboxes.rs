@@ -259,8 +259,10 @@ async fn site_script_is_warned_of_an_owner_that_cannot_be_bound() {
     rig.publish("Public.", false).await;
     for (mailbox, count) in [("user.b.Archive", 1), ("Public.News", 0)] {
         let site = format!(r#"require "fileinto"; fileinto "{mailbox}";"#);
-        let saved = rig.store.put_shared(None, "before", site.as_bytes()).await;
-        assert_eq!(saved.unwrap().len(), count, "{mailbox}");
+        let site = site.replace("; ", ";\n");
+        let warnings = rig.store.put_shared(None, "before", site.as_bytes()).await.unwrap();
+        let places = Vec::from_iter(warnings.iter().map(|it| (it.line, it.column)));
+        assert_eq!(places, vec![(2, 10); count], "{mailbox}");
     }
 }
 
@@ -297,7 +299,7 @@ async fn name_keeps_the_meaning_that_it_had_when_first_saved() {
 }
 
 #[tokio::test]
-async fn webmail_rule_follows_its_folder_but_no_successor() {
+async fn webmail_rule_follows_its_folder_but_no_shared_successor() {
     for is_bound in [true, false] {
         let rig = Rig::new().await;
         let (account, folder) = (rig.id(A).await, rig.create(A, "Bills").await);
@@ -319,7 +321,11 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
         }
         rig.deliver(&rig.node(), &mail(1)).await;
         assert_eq!(rig.count(A, "Paid").await, u64::from(is_bound));
-        if !is_bound {
+        if is_bound {
+            rig.write(A, account_operation::destroy_mailbox(name("Paid"), folder, true)).await;
+            rig.deliver(&rig.node(), &mail(2)).await;
+            assert_eq!(rig.count(A, "Bills").await, 1, "the folder may be a restored one");
+        } else {
             assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
             let successor = MailboxRef::Id(rig.create(A, "Bills").await);
             let share = account_operation::set_acl(
@@ -433,6 +439,27 @@ async fn restored_name_reaches_only_a_recorded_owner() {
 }
 
 #[tokio::test]
+async fn restored_name_stays_shared_after_a_save_during_the_restore() {
+    let rig = Rig::new().await;
+    rig.publish("Public.", true).await;
+    rig.script(A, r#"fileinto "Public.Other";"#).await;
+    let (account, text) = (rig.id(A).await, br#"require "fileinto"; fileinto "Public.News";"#);
+    rig.store.restore_script(account, "old", text.to_vec()).await.unwrap();
+    rig.store.activate(account, Some(ScriptRef::Name("old".to_owned())), None).await.unwrap();
+    rig.deliver(&rig.node(), &mail(1)).await;
+    assert_eq!(rig.queued_for(B).await.len(), 1);
+}
+
+#[tokio::test]
+async fn many_simultaneous_saves_succeed() {
+    let rig = Rig::new().await;
+    let owner = PolicySubject::Account(rig.id(A).await);
+    let text = format!(r#"require "fileinto"; fileinto "{SHARED}";"#);
+    let saves = (0..30).map(|_| rig.store.record_names(owner.clone(), text.as_bytes()));
+    futures::future::try_join_all(saves).await.unwrap();
+}
+
+#[tokio::test]
 async fn concurrent_save_drops_no_binding() {
     for (written, is_pruner_last) in
         [SHARED, "user.b.Archive"].into_iter().flat_map(|name| [(name, false), (name, true)])
@@ -517,10 +544,6 @@ async fn removed_name_diverts_no_computed_one() {
     rig.add_account(B).await;
     rig.share("lri").await;
     rig.deliver(&rig.node(), &mail(1)).await;
-    assert_eq!(rig.queued().await.len(), 0);
-    assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
-    rig.script(A, computed).await;
-    rig.deliver(&rig.node(), &mail(2)).await;
     assert_eq!(rig.queued_for(B).await.len(), 1);
 }
 

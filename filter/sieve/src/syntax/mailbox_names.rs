@@ -2,6 +2,7 @@
 
 use super::lexer::{Lexer, Token};
 use super::{Argument, Node, parse};
+use crate::diagnostic::{Diagnostic, Position};
 
 /// Replaces each mailbox name in `source` for which `rename` returns a new one, and keeps all other
 /// bytes. Names with variables are passed as they are written. A script with a syntax error is
@@ -43,11 +44,27 @@ pub fn filing_targets(source: &[u8]) -> Vec<(Vec<u8>, bool)> {
 /// Lists the strings that may name a mailbox, as they are written. The values of variables count
 /// too. Empty for a script with a syntax error.
 pub fn written_mailboxes(source: &[u8]) -> Vec<String> {
+    located_mailboxes(source).into_iter().map(|(_, name)| name).collect()
+}
+
+/// Places each warning, given as a mailbox name and a message, at the first use of that name.
+pub fn locate_mailbox_warnings(source: &[u8], warnings: Vec<(String, String)>) -> Vec<Diagnostic> {
+    let names = located_mailboxes(source);
+    let locate = |(name, message): (String, String)| {
+        let offset = names.iter().filter(|it| it.1 == name).map(|it| it.0).min().unwrap_or(0);
+        let line = memchr::memchr_iter(b'\n', &source[..offset]).count() as u32 + 1;
+        Position { line, offset }.problem(message).locate(source)
+    };
+    warnings.into_iter().map(locate).collect()
+}
+
+/// Lists the [`written_mailboxes`], each with its offset.
+fn located_mailboxes(source: &[u8]) -> Vec<(usize, String)> {
     let (nodes, mut starts) = (parse(source).unwrap_or_default(), Vec::new());
     find_names(&nodes, &mut starts);
     find_values(&nodes, &mut starts);
     let read = |start: usize| match Lexer::new(&source[start..]).next_token() {
-        Ok((_, Token::String(name))) => String::from_utf8(name).ok(),
+        Ok((_, Token::String(name))) => Some((start, String::from_utf8(name).ok()?)),
         _ => None,
     };
     starts.into_iter().filter_map(read).collect()

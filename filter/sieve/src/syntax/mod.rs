@@ -4,7 +4,9 @@ mod lexer;
 mod mailbox_names;
 mod parser;
 
-pub use mailbox_names::{filing_targets, rename_mailboxes, written_mailboxes};
+pub use mailbox_names::{
+    filing_targets, locate_mailbox_warnings, rename_mailboxes, written_mailboxes,
+};
 pub(crate) use parser::parse;
 
 use crate::diagnostic::Position;
