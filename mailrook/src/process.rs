@@ -17,6 +17,15 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// groups.
 const DESCRIPTORS_WANTED: u64 = 262_144;
 
+/// Maximum number of descriptors that client connections leave to the store and to backups.
+const DESCRIPTORS_RESERVED_MAX: u64 = 4_096;
+
+/// Highest descriptor for a client connection. It leaves a quarter of a low limit on open files.
+pub fn client_descriptor_max() -> i32 {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    i32::try_from(limit - (limit / 4).min(DESCRIPTORS_RESERVED_MAX)).unwrap_or(i32::MAX)
+}
+
 /// Raises the limit on open files as far as permitted, and returns it.
 pub fn raise_descriptors() -> u64 {
     let limit = getrlimit(Resource::Nofile);

@@ -82,7 +82,7 @@ fn refuse_imap(refusal: ConnectionRefusal) -> &'static str {
             "* BYE [LIMIT] Too many connections from your address\r\n"
         }
         ConnectionRefusal::NotReady => {
-            "* BYE [UNAVAILABLE] Server is starting, try again later\r\n"
+            "* BYE [UNAVAILABLE] Server is not ready, try again later\r\n"
         }
     }
 }
@@ -95,7 +95,7 @@ fn refuse_pop3(refusal: ConnectionRefusal) -> &'static str {
         ConnectionRefusal::TooManyFromAddress => {
             "-ERR [SYS/TEMP] Too many connections from your address\r\n"
         }
-        ConnectionRefusal::NotReady => "-ERR [SYS/TEMP] Server is starting, try again later\r\n",
+        ConnectionRefusal::NotReady => "-ERR [SYS/TEMP] Server is not ready, try again later\r\n",
     }
 }
 
@@ -107,7 +107,9 @@ fn refuse_managesieve(refusal: ConnectionRefusal) -> &'static str {
         ConnectionRefusal::TooManyFromAddress => {
             "BYE (TRYLATER) \"Too many connections from your address\"\r\n"
         }
-        ConnectionRefusal::NotReady => "BYE (TRYLATER) \"Server is starting, try again later\"\r\n",
+        ConnectionRefusal::NotReady => {
+            "BYE (TRYLATER) \"Server is not ready, try again later\"\r\n"
+        }
     }
 }
 

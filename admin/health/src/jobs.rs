@@ -34,10 +34,6 @@ pub fn job_problem(host: &Domain, node: &str, job: &JobStatus) -> Option<Finding
             "Search that node's log for the job's name to find the cause. This notice clears when \
              the job succeeds.",
         ),
-        JobProblem::Stopped => (
-            "has stopped",
-            "Restart Mailrook on that node, and report the panic in its log as a bug.",
-        ),
     };
     // The node's name keeps the finding apart from the same failure on another node.
     let found = format!("The background job {} of {node} {state}.", job.name);

@@ -3,6 +3,7 @@
 use std::{
     fs, io,
     net::SocketAddr,
+    os::fd::AsFd,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -14,6 +15,7 @@ use mailrook_config::ListenAddress;
 use mailrook_net::{
     BindAddress, ConnectionLimiter, Listener, ListenerSettings, ShutdownSignal, remove_stale_socket,
 };
+use mailrook_supervisor::supervise;
 use rustix::fs::Mode;
 use thiserror::Error;
 use tokio::{
@@ -21,7 +23,7 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::{
     http::{connection::LocalToken, serve_admin_connection},
@@ -132,12 +134,10 @@ impl AdminListener {
         mut shutdown: ShutdownSignal,
     ) {
         let mut servers = JoinSet::new();
-        let mut stop = shutdown.clone();
-        let service = router.clone().into_make_service_with_connect_info::<Peer>();
-        let unix = axum::serve(self.unix, service)
-            .with_graceful_shutdown(async move { stop.wait_for_request().await });
-        // The server retries failed accepts, and never returns an error.
-        servers.spawn(async move { drop(unix.await) });
+        let (unix, local, stop) = (self.unix, router.clone(), shutdown.clone());
+        servers.spawn(supervise("admin", move || {
+            serve_unix(duplicate(&unix), local.clone(), stop.clone())
+        }));
         if let Some(token) = self.token {
             router = router.layer(Extension(token));
         }
@@ -158,6 +158,22 @@ impl AdminListener {
         }
         let _ = fs::remove_file(self.path);
     }
+}
+
+/// Returns another handle of the socket, because a server that panics drops its own.
+fn duplicate(listener: &UnixListener) -> io::Result<UnixListener> {
+    UnixListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
+}
+
+async fn serve_unix(listener: io::Result<UnixListener>, router: Router, mut stop: ShutdownSignal) {
+    let listener = match listener {
+        Ok(listener) => listener,
+        Err(error) => return error!(%error, "cannot serve the admin socket"),
+    };
+    let server = axum::serve(listener, router.into_make_service_with_connect_info::<Peer>())
+        .with_graceful_shutdown(async move { stop.wait_for_request().await });
+    // The server retries failed accepts, and never returns an error.
+    drop(server.await);
 }
 
 fn loopback_settings(limiter: Arc<ConnectionLimiter>) -> ListenerSettings {

@@ -14,6 +14,7 @@ use std::{
     collections::HashMap,
     fmt,
     net::IpAddr,
+    os::fd::RawFd,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -49,6 +50,9 @@ pub struct ConnectionLimits {
     pub login_timeout: Option<Duration>,
     /// Networks exempt from the per-address limits, such as a webmail or monitoring host.
     pub exempt: Vec<IpNetwork>,
+    /// Highest file descriptor that a connection may have. The kernel assigns the lowest free
+    /// one, so the rest stay available for the process's files.
+    pub descriptor_max: RawFd,
 }
 
 impl Default for ConnectionLimits {
@@ -64,6 +68,7 @@ impl Default for ConnectionLimits {
             // password into telnet.
             login_timeout: Some(Duration::from_secs(180)),
             exempt: IpNetwork::loopback().to_vec(),
+            descriptor_max: RawFd::MAX,
         }
     }
 }
@@ -71,12 +76,14 @@ impl Default for ConnectionLimits {
 /// Reason for refusing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConnectionRefusal {
-    /// [`ConnectionLimits::connections_max`] or [`ConnectionLimits::pending_max`] is reached.
+    /// [`ConnectionLimits::connections_max`], [`ConnectionLimits::pending_max`] or
+    /// [`ConnectionLimits::descriptor_max`] is reached.
     TooManyConnections,
     /// [`ConnectionLimits::connections_per_address_max`], its cluster-wide equivalent, or
     /// [`ConnectionLimits::pending_per_address_max`] is reached.
     TooManyFromAddress,
-    /// The process is still starting; see [`refuse_until_ready`](crate::refuse_until_ready).
+    /// The process is [still starting](crate::refuse_until_ready), or
+    /// [sheds its clients](ConnectionLimiter::set_shedding).
     NotReady,
 }
 
@@ -115,6 +122,7 @@ struct LimiterState {
     by_address: HashMap<IpAddr, ConnectionCounts>,
     remote: RemoteCounts<IpAddr>,
     uncounted: Vec<IpNetwork>,
+    is_shedding: bool,
 }
 
 /// Permit for one connection, released on drop.
@@ -210,6 +218,20 @@ impl ConnectionLimiter {
         self.counted.lock().uncounted = networks;
     }
 
+    /// Sets whether all new connections are refused, so that clients try another server.
+    pub fn set_shedding(&self, is_shedding: bool) {
+        self.counted.lock().is_shedding = is_shedding;
+    }
+
+    /// Refuses a connection whose descriptor exceeds [`ConnectionLimits::descriptor_max`].
+    pub(crate) fn check_descriptor(&self, fd: Option<RawFd>) -> Result<(), ConnectionRefusal> {
+        if fd.is_some_and(|fd| fd > self.limits().descriptor_max) {
+            self.counted.lock().totals.refused += 1;
+            return Err(ConnectionRefusal::TooManyConnections);
+        }
+        Ok(())
+    }
+
     pub(crate) fn count_login_timeout(&self) {
         self.counted.lock().totals.login_timeouts += 1;
     }
@@ -234,6 +256,9 @@ impl ConnectionLimiter {
         counted: &mut LimiterState,
         address: Option<IpAddr>,
     ) -> Result<Option<IpAddr>, ConnectionRefusal> {
+        if counted.is_shedding {
+            return Err(ConnectionRefusal::NotReady);
+        }
         if counted.all.total >= self.limits().connections_max
             || counted.all.pending >= self.limits().pending_max
         {

@@ -11,7 +11,9 @@ use std::{
 };
 
 use mailrook_pacing::Backoff;
+use mailrook_supervisor::supervise;
 use tokio::{
+    sync::Mutex,
     task::{JoinError, JoinSet},
     time::{sleep, timeout},
 };
@@ -83,7 +85,8 @@ type SessionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 type SessionStarter = Arc<dyn Fn(ClientConnection) -> SessionFuture + Send + Sync>;
 
 /// Serves a listener until shutdown is requested, then waits for sessions to finish and drops any
-/// that outlast the drain timeout. A panic in one session does not affect the others.
+/// that outlast the drain timeout. A panic in one session does not affect the others. After a
+/// panic of the accept loop, the port and the sessions stay open, and the loop is restarted.
 pub async fn serve<F, S>(
     listener: Listener,
     settings: ListenerSettings,
@@ -109,16 +112,35 @@ fn accept_loop(
 async fn accept_loop_unboxed(
     listener: Listener,
     settings: ListenerSettings,
-    mut shutdown: ShutdownSignal,
+    shutdown: ShutdownSignal,
     start: SessionStarter,
 ) {
     let settings = Arc::new(settings);
-    let mut sessions = JoinSet::new();
+    let sessions = Mutex::new(JoinSet::new());
+    let mut stop = shutdown.clone();
+    tokio::select! {
+        biased;
+        () = stop.wait_for_request() => {}
+        () = supervise(settings.name, || async {
+            let mut sessions = sessions.lock().await;
+            accept_forever(&listener, &settings, &shutdown, &start, &mut sessions).await;
+        }) => {}
+    }
+    drop(listener);
+    drain(&settings, sessions.into_inner()).await;
+}
+
+async fn accept_forever(
+    listener: &Listener,
+    settings: &Arc<ListenerSettings>,
+    shutdown: &ShutdownSignal,
+    start: &SessionStarter,
+    sessions: &mut JoinSet<()>,
+) {
     let mut backoff = ACCEPT_BACKOFF;
     loop {
         let accepted = tokio::select! {
             biased;
-            () = shutdown.wait_for_request() => break,
             Some(ended) = sessions.join_next() => {
                 log_session_panic(ended);
                 continue;
@@ -128,21 +150,18 @@ async fn accept_loop_unboxed(
         match accepted {
             Ok((stream, peer)) => {
                 backoff.reset();
-                if let Some(task) = admit(&settings, &shutdown, stream, peer) {
-                    sessions.spawn(task.run(Arc::clone(&settings), Arc::clone(&start)));
+                if let Some(task) = admit(settings, shutdown, stream, peer) {
+                    sessions.spawn(task.run(Arc::clone(settings), Arc::clone(start)));
                 }
             }
             Err(error) if is_single_connection_error(&error) => {}
             Err(error) => {
                 warn!(listener = settings.name, %error, "cannot accept connections; retrying after a pause");
-                // Sessions that end during the backoff free descriptors. Shutdown interrupts the
-                // wait.
-                tokio::select! { () = sleep(backoff.next_delay()) => {}, () = shutdown.wait_for_request() => break }
+                // Sessions that end during the backoff free descriptors.
+                sleep(backoff.next_delay()).await;
             }
         }
     }
-    drop(listener);
-    drain(&settings, sessions).await;
 }
 
 async fn drain(settings: &ListenerSettings, mut sessions: JoinSet<()>) {
@@ -201,7 +220,8 @@ fn admit(
 ) -> Option<PendingConnection> {
     let proxied =
         peer.ip().is_some_and(|ip| settings.proxies.iter().any(|network| network.contains(ip)));
-    match settings.limiter.admit(peer.ip().filter(|_| !proxied)) {
+    let spared = settings.limiter.check_descriptor(stream.plain_descriptor());
+    match spared.and_then(|()| settings.limiter.admit(peer.ip().filter(|_| !proxied))) {
         Ok(admission) => Some(PendingConnection {
             stream,
             peer,

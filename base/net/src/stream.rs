@@ -3,6 +3,7 @@
 use std::{
     fmt, io,
     mem::MaybeUninit,
+    os::fd::{AsRawFd, RawFd},
     pin::{Pin, pin},
     sync::{
         Arc,
@@ -235,6 +236,14 @@ impl Stream {
             Inner::Plain(Transport::Unix(unix)) => unix.try_write(bytes),
             Inner::Plain(Transport::Duplex(_)) | Inner::Tls(_) => Ok(0),
         };
+    }
+
+    /// File descriptor of a TCP connection that has not started TLS.
+    pub(crate) fn plain_descriptor(&self) -> Option<RawFd> {
+        match &self.inner {
+            Inner::Plain(Transport::Tcp(tcp)) => Some(tcp.as_raw_fd()),
+            Inner::Plain(Transport::Unix(_) | Transport::Duplex(_)) | Inner::Tls(_) => None,
+        }
     }
 }
 

@@ -37,8 +37,6 @@ pub enum JobProblem {
     Crashed,
     /// Every run has returned an error for at least 15 minutes.
     Failing,
-    /// The job crashed and cannot be restarted.
-    Stopped,
 }
 
 #[derive(Default)]

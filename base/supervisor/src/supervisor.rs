@@ -106,13 +106,11 @@ impl Supervisor {
         self.start(name, Box::new(job), Some(JobProblem::Crashed));
     }
 
-    /// Starts a job that cannot be restarted, because it consumes a resource such as a socket. It
-    /// must end at shutdown. A panic stays a problem until the process exits.
+    /// Starts a job that owns a resource such as a socket, and so must restart itself with
+    /// [`supervise`](crate::supervise). It must end at shutdown.
     pub fn spawn_once(&mut self, name: &'static str, job: JobFuture<'static>) {
         self.tasks.spawn(async move {
-            if catch_panic(name, job).await.is_none() {
-                update(name, |job| job.unresolved = Some(JobProblem::Stopped));
-            }
+            catch_panic(name, job).await;
         });
     }
 

@@ -130,14 +130,6 @@ async fn lost_leadership_skips_runs_and_resets_state_and_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_that_cannot_restart_stays_a_problem() {
-    let mut jobs = supervisor();
-    jobs.spawn_once("listener", Box::pin(async { panic!("accept") }));
-    sleep(2 * CRASH_REPORTED_FOR).await;
-    assert_eq!(status("listener"), (1, Some(JobProblem::Stopped)));
-}
-
-#[tokio::test(start_paused = true)]
 async fn library_task_keeps_its_queue_across_a_panic() {
     let (sender, receiver) = mpsc::unbounded_channel();
     for item in [1, 0, 2] {

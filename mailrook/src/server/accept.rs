@@ -143,6 +143,7 @@ fn limits(config: &Config, service: &str) -> ConnectionLimits {
         pending_per_address_max: count(connections.pending_per_address_max),
         login_timeout: Some(connections.login_timeout.0),
         exempt,
+        descriptor_max: crate::process::client_descriptor_max(),
         ..ConnectionLimits::default()
     };
     match service {
@@ -166,6 +167,7 @@ fn limits(config: &Config, service: &str) -> ConnectionLimits {
         HTTP => ConnectionLimits {
             connections_max: HTTP_CONNECTIONS_MAX,
             pending_max: HTTP_CONNECTIONS_MAX,
+            descriptor_max: i32::MAX,
             login_timeout: None,
             ..limits
         },

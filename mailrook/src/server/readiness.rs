@@ -1,17 +1,20 @@
 //! Readiness of the running server, both in general and for new clients.
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
 use futures::future::{BoxFuture, FutureExt};
-use mailrook_admin_api::ServerHealth;
+use mailrook_admin_api::{ServerHealth, list_shards};
 use mailrook_admin_cluster::group_name;
 use mailrook_cluster::{GroupStatus, RaftRole};
 use mailrook_health::{fetch_reports, has_healthy_substitute, is_cut_off_from_leader};
 use mailrook_metrics::MetricsPage;
+use mailrook_types::ShardId;
 use mailrook_web::{HealthSource, Readiness};
+use murder_proxy_sessions::{SHED_SERVICES, shed_clients_while_cut_off};
 use tokio::time::sleep;
 
 use super::{former_metrics::FORMER_METRICS, running_server::RunningServer};
@@ -45,6 +48,14 @@ impl RunningServer {
             let sheds = self.should_shed_clients().await;
             self.sheds_clients.store(sheds, Ordering::Release);
         }
+    }
+
+    /// Disconnects mail clients while this node is partitioned. Never returns.
+    pub(super) async fn shed_clients_while_partitioned(&self) {
+        let limiters = SHED_SERVICES.iter().filter_map(|service| self.listeners.limiter(service));
+        let limiters = Vec::from_iter(limiters);
+        let registry = self.acceptors.mail_access_server.registry();
+        shed_clients_while_cut_off(|| self.is_cut_off(), limiters, registry).await;
     }
 
     async fn should_shed_clients(&self) -> bool {
@@ -118,9 +129,7 @@ impl RunningServer {
         };
         let now = Instant::now();
         let waits = |group: &GroupStatus| match &group.role {
-            RaftRole::Stopped { cause } => {
-                Some(format!("{} is stopped: {cause}", group_name(group.shard)))
-            }
+            RaftRole::Stopped { .. } => None,
             _ => {
                 let is_cut_off = is_cut_off_from_leader(group, &*store.network);
                 let is_led = group.leader.is_some() && !is_cut_off;
@@ -133,7 +142,12 @@ impl RunningServer {
             }
         };
         let status = store.node.status();
-        let own = status.groups.iter().filter_map(waits);
+        let stopped = status.groups.iter().filter_map(|group| match &group.role {
+            RaftRole::Stopped { cause } => Some((group.shard, cause.as_str())),
+            _ => None,
+        });
+        let own = describe_stopped(stopped).into_iter();
+        let own = own.chain(status.groups.iter().filter_map(waits));
         // Sessions survive a slow disk, but not one that has stalled.
         let stall = (store.node.health().stalled())
             .filter(|_| self.sheds_clients.load(Ordering::Acquire))
@@ -145,6 +159,19 @@ impl RunningServer {
             .chain(stall)
             .collect()
     }
+}
+
+/// Describes stopped replicas, once for each cause.
+fn describe_stopped<'a>(stopped: impl Iterator<Item = (ShardId, &'a str)>) -> Vec<String> {
+    let mut by_cause: BTreeMap<&str, Vec<ShardId>> = BTreeMap::new();
+    for (shard, cause) in stopped {
+        by_cause.entry(cause).or_default().push(shard);
+    }
+    let describe = |(cause, shards): (&str, Vec<ShardId>)| match shards.as_slice() {
+        [shard] => format!("{} is stopped: {cause}", group_name(*shard)),
+        _ => format!("{} are stopped: {cause}", list_shards(&shards)),
+    };
+    by_cause.into_iter().map(describe).collect()
 }
 
 impl HealthSource for RunningServer {
@@ -207,5 +234,18 @@ impl HealthSource for RunningServer {
             page.into_text() + health.into_text().as_str()
         }
         .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_that_stopped_for_one_cause_are_reported_once() {
+        let stopped = [(1, "old copy"), (2, "damage"), (3, "old copy")];
+        let lines = describe_stopped(stopped.into_iter().map(|(id, why)| (ShardId(id), why)));
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert!(lines[1].ends_with("3 are stopped: old copy"), "{lines:?}");
     }
 }

@@ -12,6 +12,7 @@
 mod client_drain;
 mod connection_counts;
 mod node_sessions;
+mod partition;
 mod peers;
 mod selection;
 mod stall_log;
@@ -20,6 +21,7 @@ mod ticket_keys;
 pub use client_drain::{ClientDrain, follow_client_drain};
 pub use connection_counts::ConnectionCountExchange;
 pub use node_sessions::{ClusterHints, LocalSessions};
+pub use partition::{SHED_SERVICES, shed_clients_while_cut_off};
 pub use peers::{PeerAnswer, PeerNodes, PeerQuestion, peer_question};
 pub use selection::{SESSION_PAGE, SessionFilter, SessionTarget};
 pub use stall_log::StallLog;

@@ -341,3 +341,27 @@ async fn turns_away_until_it_serves() {
     let _serving = tokio::spawn(serve(listener, settings, ShutdownSignal::never(), session));
     assert_eq!(line(&mut early).await, "220 127.0.0.1\r\n");
 }
+
+#[tokio::test]
+async fn accept_loop_restarts_after_a_panic_and_keeps_its_sessions() {
+    let server = start(ConnectionLimits::default(), |settings| {
+        settings.refusal_text = |_| panic!("as the test asked");
+    });
+    let mut first = server.client().await;
+    line(&mut first).await;
+    server.limiter.set_shedding(true);
+    assert_eq!(line(&mut server.client().await).await, "");
+    server.limiter.set_shedding(false);
+    assert_eq!(line(&mut server.client().await).await, "220 127.0.0.1\r\n");
+    first.write_all(b"login\r\n").await.unwrap();
+    assert_eq!(line(&mut first).await, "login\r\n");
+}
+
+#[tokio::test]
+async fn connection_gets_no_reserved_descriptor() {
+    let limits = ConnectionLimits { descriptor_max: 2, ..ConnectionLimits::default() };
+    let server = start(limits, |_| {});
+    let greeting = line(&mut server.client().await).await;
+    assert!(!greeting.starts_with("220"), "{greeting}");
+    assert_eq!(server.limiter.totals().refused, 1);
+}

@@ -27,6 +27,9 @@ pub fn start_monitoring(jobs: &mut Supervisor, running: &Arc<RunningServer>, sto
         jobs.spawn("client-shedding", Arc::clone(running), |running| {
             Box::pin(running.shed_clients_while_degraded())
         });
+        jobs.spawn("partition-watch", Arc::clone(running), |running| {
+            Box::pin(running.shed_clients_while_partitioned())
+        });
     }
     let context = (Arc::clone(running), store);
     jobs.spawn_graceful("metric-history", context, |(running, store), shutdown| {
