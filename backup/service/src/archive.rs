@@ -32,10 +32,6 @@ const AT_ONCE: usize = 8;
 /// It is long because a versioned S3 bucket keeps every such record.
 const IDLE_RECORD_EVERY: Duration = Duration::from_secs(15 * 60);
 
-/// Minimum interval between generations. Each adds a log entry, so one per round would keep an idle
-/// archive busy.
-const GENERATION_EVERY: Duration = Duration::from_secs(60);
-
 /// Duration after which an archiving round counts as stalled. A request to a hung bucket takes
 /// minutes to fail.
 const STALLED_AFTER: Duration = Duration::from_secs(45);
@@ -61,8 +57,8 @@ pub struct ArchiveState {
     timelines: BTreeMap<ShardId, (u64, NodeId)>,
     /// The archived indexes as last recorded in the repository, and the time of that record.
     recorded: Option<(BTreeMap<ShardId, u64>, Instant)>,
-    /// Time at which the generation was last raised.
-    generation_raised: Option<Instant>,
+    /// Last entry of each Raft group that does not follow the last generation.
+    generation_covers: BTreeMap<ShardId, u64>,
     /// Time up to which all groups are archived.
     pub until: Option<Timestamp>,
     /// Raft groups whose archived log has a gap, each with its description. The next snapshot
@@ -219,6 +215,7 @@ impl ArchiveState {
             let current = (group.timeline, group.leader);
             if self.timelines.insert(group.shard, current) != Some(current) {
                 self.archived.remove(&group.shard);
+                self.generation_covers.remove(&group.shard);
             }
         }
         // Check all groups before any is archived: a rollback may show in only one of them.
@@ -234,15 +231,16 @@ impl ArchiveState {
                 },
             }
         }
-        if behind.is_empty() {
+        let is_generation_due = self.is_generation_due(&groups);
+        if behind.is_empty() && (failure.is_err() || !is_generation_due) {
             // A node that has restarted retains its entire log again.
             workers.announce_archived(&job.to, marks_by_node(&groups, &self.archived));
             return failure;
         }
         guard.check_generation(&groups).await?;
-        if (self.generation_raised).is_none_or(|at| at.elapsed() >= GENERATION_EVERY) {
+        if is_generation_due {
             guard.raise_generation(&groups).await;
-            self.generation_raised = Some(Instant::now());
+            self.note_generation(&groups);
         }
         let archived = &self.archived;
         let mut results = Vec::new();
@@ -262,6 +260,21 @@ impl ArchiveState {
         }
         workers.announce_archived(&job.to, marks_by_node(&groups, &self.archived));
         failure
+    }
+
+    /// True if a rollback could undo an entry without also undoing a generation. It would go
+    /// unnoticed once the log is compacted.
+    fn is_generation_due(&self, groups: &[BackedUpGroup]) -> bool {
+        let covered = |group: &BackedUpGroup| self.generation_covers.get(&group.shard).copied();
+        groups.iter().any(|group| covered(group) < Some(group.committed_index))
+    }
+
+    fn note_generation(&mut self, groups: &[BackedUpGroup]) {
+        // The generation's own entry must not keep an idle archive busy.
+        let covered = |group: &BackedUpGroup| {
+            (group.shard, group.committed_index + u64::from(group.shard == ShardId::META))
+        };
+        self.generation_covers = groups.iter().map(covered).collect();
     }
 
     fn note(&mut self, shard: ShardId, log: &ArchivedLog) {
@@ -350,6 +363,28 @@ mod tests {
         assert!(!state.is_record_due());
         state.note(ShardId(1), &ArchivedLog::up_to(1));
         assert!(state.is_record_due());
+    }
+
+    #[test]
+    fn every_change_but_its_own_raises_the_generation() {
+        let groups = |meta, mail| {
+            [(ShardId::META, meta), (ShardId(1), mail)].map(|(shard, committed_index)| {
+                BackedUpGroup {
+                    shard,
+                    committed_index,
+                    timeline: 0,
+                    leader: NodeId(1),
+                    nodes: Vec::new(),
+                    members: Vec::new(),
+                }
+            })
+        };
+        let mut state = ArchiveState::default();
+        assert!(state.is_generation_due(&groups(5, 9)));
+        state.note_generation(&groups(5, 9));
+        for (meta, mail, is_due) in [(6, 9, false), (7, 9, true), (6, 10, true)] {
+            assert_eq!(state.is_generation_due(&groups(meta, mail)), is_due);
+        }
     }
 
     /// Archives from replicas that send these responses; `null` is a failure. Returns the remaining

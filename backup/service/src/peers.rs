@@ -76,6 +76,9 @@ pub enum BackupRequest {
         #[serde(default)]
         cached: bool,
     },
+    /// Archives all logs now, because the sender is stopping. Only the coordinator answers.
+    #[serde(rename = "backup-flush")]
+    Flush,
 }
 
 /// Response to a [`BackupRequest`].
@@ -136,6 +139,12 @@ calls! {
     pub fn run_rollback_step(shard: ShardId, step: RollbackStep) -> StepReport {
         BackupRequest::Rollback { shard: shard.0, step };
         BackupResponse::Rollback(report) => report,
+    }
+
+    /// Archives all logs now.
+    pub fn flush_archive() -> () {
+        BackupRequest::Flush;
+        BackupResponse::Done => (),
     }
 
     /// Discards the state of a snapshot run.

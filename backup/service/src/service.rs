@@ -1,6 +1,7 @@
 //! The backup coordinator: runs the schedule, and serves requests from administrators and other
 //! nodes.
 
+mod flush;
 mod maintenance;
 mod probe;
 mod site;
@@ -54,9 +55,6 @@ pub(crate) const ARCHIVE_EVERY: Duration = Duration::from_secs(15);
 
 /// Interval at which nodes other than the coordinator read the shared records, for their metrics.
 const RECORDS_EVERY: Duration = Duration::from_secs(60);
-
-/// Timeout for the final archiving round at shutdown.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of finished snapshot runs whose state is kept.
 const RUNS_MAX: usize = 16;
@@ -180,33 +178,6 @@ impl BackupService {
                 _ = self.follow_schedule() => {}
                 _ = self.follow_site() => {}
                 () = shutdown.wait_for_request() => self.workers.own.stop(),
-            }
-        })
-    }
-
-    /// Archives the latest changes before shutdown, if backups are configured and this node is the
-    /// coordinator.
-    pub fn flush_archive(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let config = self.config.read().clone();
-            if config.to.is_none() || !self.leads_meta_group() {
-                return;
-            }
-            let flush = async {
-                match self.prepare(&config).await {
-                    Ok(job) => self.archive_logs(&job).await,
-                    Err(error) => return Some(error.to_string()),
-                }
-                (self.archive.lock().as_ref()).and_then(|archive| archive.problem.clone())
-            };
-            let problem = tokio::time::timeout(FLUSH_TIMEOUT, flush)
-                .await
-                .unwrap_or_else(|_| Some(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())));
-            if let Some(cause) = problem {
-                warn!(
-                    cause,
-                    "the latest changes are not in the backup; they will be archived after the next start"
-                );
             }
         })
     }
@@ -689,6 +660,10 @@ impl BackupService {
                 }
                 let config = self.config.read().clone();
                 BackupResponse::Run(Some(Box::new(self.create_configured(&config, init).await?)))
+            }
+            BackupRequest::Flush => {
+                self.flush_as_coordinator().await?;
+                BackupResponse::Done
             }
             BackupRequest::StartAfresh => BackupResponse::Repository(self.start_afresh().await?),
             BackupRequest::Run { id } => BackupResponse::Run(self.own_run(&id).map(Box::new)),

@@ -219,7 +219,7 @@ impl Server {
         if let Some(store) = &store {
             if store.cluster.is_some() {
                 // The next leader may be stopping, too.
-                running.backups.flush_archive().await;
+                running.backups.flush_archive_if_coordinator().await;
             }
             store.leave().await;
         }

@@ -52,6 +52,9 @@ const IDLE_GENERATION_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum age of unflushed data. It bounds the number of entries to replay after a crash.
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(300);
 
+/// Interval for saving the counts of expunged mail. A crash loses those that are newer and flushed.
+const UNFREED_SAVE_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 60 });
+
 /// A maintenance thread, which exits when its sender is dropped.
 pub(super) type MaintenanceThread = (Sender<()>, JoinHandle<()>);
 
@@ -191,9 +194,14 @@ impl Maintenance<'_> {
     }
 
     fn run(mut self, stop: &Receiver<()>) {
+        let mut unfreed_saved = Instant::now();
         while wait(stop, FLUSH_TICK) {
             *self.inner.maintenance_since.lock() = Some(Instant::now());
             self.tick();
+            if unfreed_saved.elapsed() >= UNFREED_SAVE_INTERVAL && !self.inner.reserve.is_full() {
+                self.inner.reserve.unfreed.save(self.inner.dir.root());
+                unfreed_saved = Instant::now();
+            }
             *self.inner.maintenance_since.lock() = None;
         }
     }
@@ -325,6 +333,7 @@ impl Maintenance<'_> {
     /// log is half full, so that a replica that was offline can catch up from the log instead of a
     /// snapshot.
     fn compact_logs(&mut self) {
+        self.serving().for_each(|group| group.release_archived_log());
         let keep = self.log_bytes() < self.inner.log_bytes_max / 2;
         let due = self.serving().filter(|group| !keep || group.is_only_replica());
         for group in due.collect::<Vec<_>>() {

@@ -48,6 +48,8 @@ struct LogTail {
     last_purged: Option<LogId>,
     /// True while a [`DeferredDeletion`] exists.
     defers_deletion: bool,
+    /// Index up to which a purge defers the deletion in any case; 0 for none.
+    defers_deletion_upto: u64,
     /// Index after which the purged entries are still stored, if their deletion was deferred.
     retained_after: Option<u64>,
     last: Option<LogId>,
@@ -56,6 +58,14 @@ struct LogTail {
     markers: ApplyMarkers,
     /// Sequence number of the last append.
     append_number: u64,
+}
+
+impl LogTail {
+    /// Last purged entry, if purged entries are still stored and none is after `index`.
+    fn deletable_end(&self, index: u64) -> Option<u64> {
+        let is_deletable = self.retained_after.is_some() && !self.defers_deletion;
+        self.last_purged.map(|purged| purged.index).filter(|last| is_deletable && *last <= index)
+    }
 }
 
 /// Log of one group.
@@ -68,6 +78,8 @@ pub(crate) struct GroupLog {
     durable_end: Arc<Mutex<DurableEnd>>,
     /// Notified when more entries are durable.
     durable_advanced: Arc<Notify>,
+    /// Held while the writes of a purge are queued, which must stay in order.
+    purging: Arc<tokio::sync::Mutex<()>>,
     /// Source of the record [`RaftLogRecordKey::Flushed`].
     state: Weak<GroupStateStore>,
     pub(super) skips: Arc<Mutex<SkipLedger>>,
@@ -132,6 +144,7 @@ impl GroupLog {
         let inner = LogTail {
             last_purged: purged,
             defers_deletion: false,
+            defers_deletion_upto: 0,
             retained_after: None,
             last: last.max(purged),
             vote,
@@ -150,6 +163,7 @@ impl GroupLog {
             replica_state,
             durable_end: Arc::new(Mutex::new(DurableEnd { append_number: 0, last: inner.last })),
             durable_advanced: Arc::default(),
+            purging: Arc::default(),
             state: Weak::new(),
             skips: Arc::new(Mutex::new(skips)),
             compaction_limit: CompactionLimit::default(),
@@ -389,6 +403,37 @@ impl GroupLog {
         DeferredDeletion(self)
     }
 
+    /// Like [`GroupLog::defer_deletion`], for any later purge that ends at or before `index`,
+    /// which must be applied.
+    pub(super) fn defer_deletion_upto(&self, index: u64) {
+        self.inner.lock().defers_deletion_upto = index;
+    }
+
+    /// Records that no backup needs the entries up to `index`. Returns true if
+    /// [`GroupLog::delete_retained`] is due.
+    pub(super) fn release_upto(&self, index: u64) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.defers_deletion_upto <= index {
+            inner.defers_deletion_upto = 0;
+        }
+        inner.deletable_end(index).is_some()
+    }
+
+    /// Deletes the purged entries that are still stored, unless one is after `index`.
+    pub(super) async fn delete_retained(&self, index: u64) {
+        let _purging = self.purging.lock().await;
+        let first_kept = {
+            let mut inner = self.inner.lock();
+            let Some(last) = inner.deletable_end(index) else {
+                return;
+            };
+            inner.retained_after = None;
+            last + 1
+        };
+        let group = log_group_id(self.shard);
+        self.write_in_background(RaftLogWrite::Compact { group, first_kept }).await;
+    }
+
     /// Last entry that backups can no longer read; 0 for none.
     pub(crate) fn deleted_index(&self) -> u64 {
         let inner = self.inner.lock();
@@ -399,14 +444,17 @@ impl GroupLog {
     /// Queues the deletion of log entries whose changes the state store has flushed. While Raft
     /// runs, only openraft may call this.
     pub(crate) async fn purge_entries(&self, upto: LogId) {
+        let _purging = self.purging.lock().await;
         let deleted = self.deleted_index();
         let is_deferred = {
             let mut inner = self.inner.lock();
-            inner.retained_after = inner.defers_deletion.then_some(deleted);
+            let is_deferred =
+                inner.defers_deletion || (1..=inner.defers_deletion_upto).contains(&upto.index);
+            inner.retained_after = is_deferred.then_some(deleted);
             inner.last_purged = inner.last_purged.max(Some(upto));
             inner.last = inner.last.max(Some(upto));
             inner.cache.drop_before(upto.index + 1);
-            inner.defers_deletion
+            is_deferred
         };
         let group = log_group_id(self.shard);
         self.record_flushed().await;

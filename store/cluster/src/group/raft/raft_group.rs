@@ -647,6 +647,36 @@ impl RaftGroup {
     /// Reports a flushed position to openraft, which then compacts the log up to it. Read `upto`
     /// before checking that the entries are no longer needed, because a flush can happen at any time.
     pub(crate) fn compact_log(&self, upto: AppliedState) {
+        self.release_log(upto.index());
+        self.report_flushed(upto);
+    }
+
+    /// Compacts the log for a follower that needs a snapshot. Entries that the backup has not
+    /// archived are only hidden from Raft, and stay as long as they would have otherwise.
+    pub(crate) fn compact_log_for_follower(&self) {
+        let flushed = self.state.flushed();
+        if self.archived_before_flushed().is_none() {
+            return self.compact_log(flushed);
+        }
+        self.log.defer_deletion_upto(flushed.index());
+        self.report_flushed(flushed);
+    }
+
+    /// Deletes the entries that a purge has only hidden, once the backup has archived them.
+    pub(crate) fn release_archived_log(&self) {
+        if self.has_archiver() {
+            self.release_log(self.archived_index.load(Ordering::Relaxed));
+        }
+    }
+
+    fn release_log(&self, index: u64) {
+        if self.log.release_upto(index) && self.is_running() {
+            let log = self.log.clone();
+            self.runtime.spawn(async move { log.delete_retained(index).await });
+        }
+    }
+
+    fn report_flushed(&self, upto: AppliedState) {
         let flushed = upto.index();
         self.log.compaction_limit.raise(upto);
         if flushed > self.reported_flushed_index.load(Ordering::Relaxed) && self.is_running() {

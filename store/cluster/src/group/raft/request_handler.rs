@@ -106,7 +106,7 @@ impl RaftGroup {
                 flushed
                     .map_err(NodeRequestError::unavailable)?
                     .map_err(NodeRequestError::unavailable)?;
-                self.compact_log(self.state.flushed());
+                self.compact_log_for_follower();
                 Ok(RaftResponse::CompactingLog)
             }
             RaftRequest::TransferLeader { to, .. }

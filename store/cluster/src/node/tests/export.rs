@@ -198,3 +198,27 @@ async fn archived_log_is_flushed_and_compacted_long_before_it_is_full() {
     node.shutdown().await;
     purged.unwrap();
 }
+
+#[tokio::test]
+async fn entries_purged_for_a_full_follower_stay_until_archived_or_erased() {
+    for is_erased in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start(dir.path()).await;
+        node.keep_log_after(ONE, Some(0));
+        propose(&node, 0..5, 100).await;
+        let group = node.inner.group(ONE).unwrap();
+        let flushed = group.state().flush().unwrap();
+        let last = flushed.index();
+        group.compact_log_for_follower();
+        eventually(TIMEOUT, "the purge", async || group.log().purged_index() == last).await;
+        assert_eq!(read_log(&node, last - 5, usize::MAX).len(), 5);
+
+        // Neither needs a new entry.
+        match is_erased {
+            true => group.purge_log(flushed),
+            false => node.keep_log_after(ONE, Some(last)),
+        }
+        wait_purged(&node, last).await;
+        node.shutdown().await;
+    }
+}

@@ -1,0 +1,108 @@
+//! Archiving of the last changes at shutdown.
+//!
+//! A node stays in its groups until the mail that it accepted is archived. If all nodes stop
+//! together, the quorum that archiving needs thus lasts as long as mail can be accepted.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
+
+use super::BackupService;
+use crate::{error::ServiceError, peers};
+
+/// Timeout for archiving at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for which a cluster retries, because a leader may just have stopped. An election takes
+/// about a second.
+const RETRY_FOR: Duration = Duration::from_secs(3);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+impl BackupService {
+    /// Archives the latest changes, if this node is the coordinator and has a repository.
+    pub fn flush_archive_if_coordinator(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.config.read().to.is_some() && self.leads_meta_group() {
+                // `flush_archive` follows, and reports what is still missing.
+                let _ = timeout(FLUSH_TIMEOUT, self.flush_as_coordinator()).await;
+            }
+        })
+    }
+
+    /// Has the coordinator archive the latest changes, if backups are configured.
+    pub fn flush_archive(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.config.read().to.is_none() {
+                return;
+            }
+            let retry_for = if self.replicas.is_alone { Duration::ZERO } else { RETRY_FOR };
+            if let Err(cause) = retry(retry_for, || self.request_flush()).await {
+                warn!(
+                    cause,
+                    "the latest changes may not be in the backup yet; a running cluster archives them"
+                );
+            }
+        })
+    }
+
+    async fn request_flush(&self) -> Result<(), ServiceError> {
+        if self.leads_meta_group() {
+            return self.flush_as_coordinator().await;
+        }
+        let leader = self.meta_leader().await?;
+        peers::send(&self.workers.network, leader, peers::flush_archive()).await
+    }
+
+    pub(super) async fn flush_as_coordinator(&self) -> Result<(), ServiceError> {
+        if !self.leads_meta_group() {
+            return Err(ServiceError::Unavailable("the cluster leader has changed".to_owned()));
+        }
+        let config = self.config.read().clone();
+        let job = self.prepare(&config).await?;
+        self.archive_logs(&job).await;
+        let problem = (self.archive.lock().as_ref()).and_then(|archive| archive.problem.clone());
+        problem.map_or(Ok(()), |cause| Err(ServiceError::Unavailable(cause)))
+    }
+}
+
+/// Repeats a failing `flush` for `retry_for`. Returns the last cause of failure.
+async fn retry<F: Future<Output = Result<(), ServiceError>>>(
+    retry_for: Duration,
+    flush: impl Fn() -> F,
+) -> Result<(), String> {
+    let end = Instant::now() + retry_for;
+    let attempts = async move {
+        loop {
+            let flushed = flush().await.map_err(|error| error.to_string());
+            if flushed.is_ok() || Instant::now() >= end {
+                return flushed;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    let flushed = timeout(FLUSH_TIMEOUT, attempts).await;
+    flushed.unwrap_or_else(|_| Err(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn flush_outlasts_an_election_but_not_a_lost_quorum() {
+        for (leaderless_seconds, is_flushed) in [(2, true), (60, false)] {
+            let begun = Instant::now();
+            let flush = || async move {
+                match begun.elapsed().as_secs() < leaderless_seconds {
+                    true => Err(ServiceError::Unavailable("no leader".to_owned())),
+                    false => Ok(()),
+                }
+            };
+            assert_eq!(retry(RETRY_FOR, flush).await.is_ok(), is_flushed);
+            assert!(begun.elapsed() <= RETRY_FOR + RETRY_PAUSE);
+        }
+    }
+}
