@@ -151,6 +151,8 @@ features! {
     SiteSettings = 16, "storing site settings in the cluster";
     PlacementByBytes = 16, "moving replicas away from full disks";
     AutoShards = 16, "adding shards automatically";
+    DeliveryLookup = 16, "looking up a delivery by its key";
+    QuotaAllowances = 16, "exempting removed mail from the quota";
 }
 
 impl Feature {

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMoveProgress, AclEntry, AclGrantee, AdoptionAnswer, AdoptionQuery, BodyChunk,
-    ContactsPage, ContactsQuery, EmailChanges, EmailRecord, MailboxListChanges, MailboxRef,
-    MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery, QuotaLimit,
-    ScriptSelection, SharedTableId, SieveSnapshot, TablePage,
+    ContactsPage, ContactsQuery, DeduplicationKey, EmailChanges, EmailRecord, MailboxListChanges,
+    MailboxRef, MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery,
+    QuotaLimit, ScriptSelection, SharedTableId, SieveSnapshot, TablePage,
 };
 
 /// Query about an account, the tables or the mail queue.
@@ -370,6 +370,16 @@ pub enum ShardQuery {
         /// Offsets in the body.
         range: Range<u32>,
     },
+    /// Whether a delivery has the given key. Answered by [`ShardAnswer::HasDelivery`].
+    /// Since [`Feature::DeliveryLookup`](mailrook_types::Feature::DeliveryLookup).
+    HasDelivery {
+        /// Account to query.
+        account: AccountId,
+        /// Mailbox of the delivery.
+        mailbox: MailboxId,
+        /// Deduplication key of the delivery.
+        key: DeduplicationKey,
+    },
 }
 
 /// Answer to a [`ShardQuery`].
@@ -481,6 +491,8 @@ pub enum ShardAnswer {
         /// Requested slots that are not on this shard, ascending.
         elsewhere: Vec<u16>,
     },
+    /// True if the delivery's key is stored.
+    HasDelivery(bool),
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).

@@ -8,7 +8,7 @@
 //! clean-stop      exists only after a clean stop, when the hard state covers the whole log; see `clean_stop`
 //! disk-growth     disposable hourly samples of the used space; see `node::disk_growth`
 //! disk-reserve    size of the automatic disk reserve, once it has grown; see `saved_reserve`
-//! unfreed-mail    disposable counts of expunged mail at the last clean stop; see `unfreed_ledger`
+//! unfreed-mail    disposable counts of recently expunged mail; see `unfreed_ledger`
 //! log/            the log shared by all groups: raft-engine's files
 //! groups/SHARD/   one group's state: `current` names its RocksDB directory, `state-1/` is the first one;
 //!                 see also `recovery_files`

@@ -89,8 +89,11 @@ pub(super) fn open_data_dir(
     {
         damaged.insert(shard, BEHIND_LOG.into());
     }
-    let applied = states.iter().map(|(shard, state)| (*shard, state.applied_index()));
-    reserve.unfreed.load(dir.root(), &applied.collect());
+    let last_indexes = states.iter().map(|(shard, state)| {
+        let logged = store.entry_bounds(log_group_id(*shard)).map_or(0, |(_, last)| last);
+        (*shard, logged.max(state.applied_index()))
+    });
+    reserve.unfreed.load(dir.root(), &last_indexes.collect());
     states.extend(take_log_only(&mut damaged, &state_engine, &dir, &*store, &groups));
     if !has_others && let Some((shard, cause)) = damaged.pop_first() {
         return Err(damage_error(&dir.group_path(shard), cause));

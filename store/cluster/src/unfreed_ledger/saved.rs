@@ -1,4 +1,4 @@
-//! Copy of the ledger at the last clean stop, in the file `unfreed-mail`.
+//! Recent copy of the ledger, in the file `unfreed-mail`.
 //!
 //! The file is disposable, and its contents expire. Older versions ignore it.
 
@@ -43,13 +43,13 @@ impl UnfreedLedger {
         }
     }
 
-    /// Loads the file, if it is intact. `applied` has the applied index of each replica. One that
-    /// will replay saved changes starts empty, so that nothing counts twice.
-    pub(crate) fn load(&self, root: &Path, applied: &BTreeMap<ShardId, u64>) {
+    /// Loads the file, if it is intact. `ends` has the last index of each replica. One that has
+    /// lost saved changes starts empty. A replay skips them, except in a batch that also has later ones.
+    pub(crate) fn load(&self, root: &Path, ends: &BTreeMap<ShardId, u64>) {
         let Some(Versioned::V1 { mut indexes, mut accounts, mut floors }) = read(root) else {
             return;
         };
-        indexes.retain(|shard, index| applied.get(shard).is_some_and(|last| *last >= *index));
+        indexes.retain(|shard, index| ends.get(shard).is_some_and(|last| *last >= *index));
         accounts.retain(|(key, _)| indexes.contains_key(&key.0));
         floors.retain(|key, _| indexes.contains_key(&key.0));
         *self.indexes.lock() = indexes;

@@ -124,6 +124,11 @@ fn try_execute_query(
             let found = messages::keyword_candidates(&source, &record, uids.as_ref(), keyword)?;
             ShardAnswer::Uids(found)
         }
+        ShardQuery::HasDelivery { account, mailbox, key } => {
+            require_account(view, *account)?;
+            let stored = view.get(KeySpace::Index, &key::delivery(*account, *mailbox, key))?;
+            ShardAnswer::HasDelivery(stored.is_some())
+        }
         ShardQuery::Quota { account } => {
             let record = require_account(view, *account)?;
             ShardAnswer::Quota(QuotaUsage {

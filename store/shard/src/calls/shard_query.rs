@@ -12,11 +12,11 @@ use mailrook_types::{
 
 use crate::{
     AccountChanges, AccountMoveProgress, AclEntry, AclGrantee, Annotation, BodyChunk, ContactsPage,
-    ContactsQuery, EmailChanges, EmailRecord, MailboxChangeCursor, MailboxChanges, MailboxList,
-    MailboxListChanges, MailboxRef, MailboxStatus, MessageDetail, MessageIndexEntry,
-    MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery, QuotaUsage,
-    ScriptSelection, ShardAnswer, ShardQuery, SharedMailbox, SharedTableId, SieveSnapshot,
-    TablePage,
+    ContactsQuery, DeduplicationKey, EmailChanges, EmailRecord, MailboxChangeCursor,
+    MailboxChanges, MailboxList, MailboxListChanges, MailboxRef, MailboxStatus, MessageDetail,
+    MessageIndexEntry, MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery,
+    QuotaUsage, ScriptSelection, ShardAnswer, ShardQuery, SharedMailbox, SharedTableId,
+    SieveSnapshot, TablePage,
 };
 
 /// The account's emails must be indexed before the query can be answered.
@@ -172,6 +172,13 @@ calls! {
         ShardQuery::BodyRange { hash, range };
         ShardAnswer::Chunks(chunks) => Some(chunks),
         ShardAnswer::NoSuchBody => None,
+    }
+
+    /// Checks whether a mailbox has had a delivery with this key.
+    pub fn has_delivery(account: AccountId, mailbox: MailboxId, key: DeduplicationKey) -> bool {
+        ShardQuery::HasDelivery { account, mailbox, key };
+        ShardAnswer::HasDelivery(is_known) => is_known,
+        ShardAnswer::NoSuchAccount => false,
     }
 
     /// Reads the storage usage of an account.

@@ -547,3 +547,18 @@ mod failing {
         assert_eq!(fatal.load(Ordering::SeqCst), 1);
     }
 }
+
+#[tokio::test]
+async fn counts_of_expunged_mail_are_saved_without_a_clean_stop() {
+    use mailrook_kv::{SpaceChange, SpaceCharge};
+
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let expires_ms = node.inner.clock.now_ms() + 3_600_000;
+    let charge = SpaceCharge { account: 1, bytes: 1_000, expires_ms };
+    let changes = [SpaceChange::Uploaded(charge), SpaceChange::Released(charge)];
+    node.inner.reserve.unfreed.record_applied(ONE, 1, &changes);
+    let file = node.inner.dir.root().join("unfreed-mail");
+    eventually(TIMEOUT, "the counts are saved", async || file.exists()).await;
+    node.shutdown().await;
+}

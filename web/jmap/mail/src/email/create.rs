@@ -9,11 +9,11 @@ use mailrook_store_api::{
     OperationTracker, PreparedMessage, StoreError,
     shard::{
         CommandRefusal, DeduplicationKey, DeliveryOutcome, EmailRecord, EmailUpdate,
-        MailboxesUpdate, account_operation,
+        MailboxesUpdate, account_operation, shard_query,
     },
 };
 use mailrook_types::{
-    AccountId, Flags, MailboxId, MailboxName, MessageId, Rights, Timestamp, UidSet,
+    AccountId, Feature, Flags, MailboxId, MailboxName, MessageId, Rights, Timestamp, UidSet,
 };
 use serde_json::{Map, Value, json};
 
@@ -43,6 +43,21 @@ pub(crate) struct NewEmail {
 /// name.
 pub(crate) type MailboxNames = std::collections::HashMap<MailboxId, MailboxName>;
 
+/// True if an earlier attempt has stored the email, so that this one takes no space.
+async fn is_retry(
+    store: &dyn Mailstore,
+    account: AccountId,
+    email: &NewEmail,
+) -> Result<bool, StoreError> {
+    match email.mailboxes.first() {
+        Some(mailbox) if store.has_feature(Feature::DeliveryLookup).await? => {
+            let call = shard_query::has_delivery(account, *mailbox, DeduplicationKey(email.key));
+            store.read_account(account, call).await
+        }
+        _ => Ok(false),
+    }
+}
+
 impl MailAccount<'_> {
     /// Reads the names of all mailboxes that the user sees.
     pub(crate) async fn mailbox_names(&self) -> Result<MailboxNames, StoreError> {
@@ -71,7 +86,11 @@ impl MailAccount<'_> {
         let name = *mailboxes.as_deref().and_then(<[_]>::first).ok_or_else(unknown)?;
         let store = &*self.methods.store;
         let checked = store.check_upload(account, email.raw.len() as u64).await;
-        checked.map_err(store_set_error)?.map_err(|refusal| refusal_error(&refusal))?;
+        if let Err(refusal) = checked.map_err(store_set_error)?
+            && !is_retry(store, account, &email).await.map_err(store_set_error)?
+        {
+            return Err(refusal_error(&refusal));
+        }
         let message = prepare(email.raw).await.map_err(store_set_error)?;
         let delivery = DeliveryRequest {
             message: Arc::new(message),

@@ -403,6 +403,18 @@ async fn import_converts_line_endings_and_encodes_binary_parts() {
 }
 
 #[tokio::test]
+async fn upload_limit_spares_the_retry_of_a_successful_creation() {
+    let rig = Rig::new().await;
+    let drafts = rig.mailbox("Drafts").await;
+    let set = json!({"create": {"k": {"mailboxIds": {drafts: true}, "subject": "x"}}});
+    let first = rig.call_as(1, "Email/set", set.clone()).await;
+    rig.cluster.set_limits_uploads(true);
+    let retried = rig.call_as(1, "Email/set", set).await;
+    assert!(retried["created"]["k"]["id"].is_string(), "{retried}");
+    assert_eq!(retried["created"]["k"]["id"], first["created"]["k"]["id"]);
+}
+
+#[tokio::test]
 async fn upload_limit_refuses_creations_and_files() {
     use mailrook_store_api::{StoreError, budget::MemoryPool};
     use mailrook_uploads::{UploadError, UploadedFiles};
