@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use mailrook_admin_api::{LocalClusterView, LocalReplicaStatus, OldCopyStatus, PeerNodeStatus};
+use mailrook_admin_api::{
+    LinkFault, LocalClusterView, LocalReplicaStatus, OldCopyStatus, PeerNodeStatus,
+};
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_control::MemberList;
 use mailrook_transport::{LinkState, PeerStatus, TlsNetwork};
@@ -101,6 +103,11 @@ impl ClusterPeers {
             Vec::from_iter(self.tls.peers().iter().filter_map(|peer| peer.feature_level));
         (self.book.is_among_outdated_peers() || self.book.is_outdated_peer_admitted(&connected))
             && !groups.iter().any(is_sole_voter)
+    }
+
+    /// True if a peer rejects this node because it was removed from the cluster.
+    pub fn is_removed(&self) -> bool {
+        self.others().iter().any(|peer| peer.fault() == Some(LinkFault::Removed))
     }
 
     /// True if there are other nodes, and none of them is connected.

@@ -38,6 +38,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for expiring data: up to 200 commands of 20 ms for each of 63 shards.
 const EXPIRE_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Maximum number of times that expiry is run for a large deletion. A busy shard may never be done.
+const PURGE_ROUNDS_MAX: usize = 20;
+
 /// Polling interval for the completion of a node's erasure.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -209,6 +212,19 @@ impl Survey {
         survey
     }
 
+    /// Repeats `take`, which continues the purge of large deletions, until none is left.
+    async fn once_purged<F: Future<Output = Survey>>(take: impl Fn() -> F) -> Survey {
+        let mut survey = take().await;
+        for _ in 1..PURGE_ROUNDS_MAX {
+            if !survey.newest.values().any(|position| position.is_purging) {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            survey = take().await;
+        }
+        survey
+    }
+
     fn add(&mut self, position: ReplicaPosition) {
         let known = self.newest.get(&position.shard);
         if known.is_none_or(|known| known.applied_index < position.applied_index) {
@@ -254,7 +270,7 @@ async fn erase_deleted_unboxed(
             reason: format!("cannot check for old copies of moved accounts: {error}"),
         }],
     };
-    let mut survey = Survey::take(&store, &nodes, Vec::new()).await;
+    let mut survey = Survey::once_purged(|| Survey::take(&store, &nodes, Vec::new())).await;
     let purging = survey.gap(STILL_PURGING, |position| position.is_purging);
     let recent =
         |survey: &Survey| survey.gap(RECENTLY_DELETED, |position| position.has_deleted_bodies);
@@ -412,5 +428,26 @@ mod tests {
         let shards: Vec<_> = gaps.iter().map(|gap| gap.shards.clone()).collect();
         assert_eq!(shards, [[1, 3], [5, 6]]);
         assert!(gaps[0].reason.contains("until 1970-01-01T01:01:00Z"), "{gaps:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn erasure_waits_for_a_large_deletion_within_a_limit() {
+        for (needed, expected) in [(1, 1), (3, 3), (usize::MAX, PURGE_ROUNDS_MAX)] {
+            let rounds = std::cell::Cell::new(0);
+            let take = || {
+                rounds.set(rounds.get() + 1);
+                let mut survey = Survey::default();
+                survey.add(ReplicaPosition {
+                    shard: ShardId(1),
+                    applied_index: 1,
+                    log_time_ms: 0,
+                    is_purging: rounds.get() < needed,
+                    has_deleted_bodies: false,
+                });
+                std::future::ready(survey)
+            };
+            Survey::once_purged(take).await;
+            assert_eq!(rounds.get(), expected);
+        }
     }
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::LocalNode;
+use crate::{ClusterPeers, LocalNode};
 
 /// Timeout of a request to another node, which may wait some seconds for a log entry.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ struct AffectedMail {
 }
 
 /// Sends scrub requests to peers as JSON.
-struct NetworkScrubPeers(Arc<dyn ClusterNetwork>);
+struct NetworkScrubPeers(Arc<dyn ClusterNetwork>, Option<Arc<ClusterPeers>>);
 
 impl ScrubPeers for NetworkScrubPeers {
     fn call(&self, node: NodeId, request: ScrubRequest) -> BoxFuture<'_, Option<ScrubResponse>> {
@@ -58,6 +58,10 @@ impl ScrubPeers for NetworkScrubPeers {
             response.await.ok()
         }
         .boxed()
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.1.iter().flat_map(|peers| peers.members()).map(|(node, _)| node).collect()
     }
 }
 
@@ -68,7 +72,7 @@ impl ScrubService {
             every: config.store.scrub_every.0,
             bytes_per_second: config.store.scrub_rate_max.0,
         };
-        let peers = Arc::new(NetworkScrubPeers(Arc::clone(&store.network)));
+        let peers = Arc::new(NetworkScrubPeers(Arc::clone(&store.network), store.peers.clone()));
         Arc::new(ScrubService {
             scrubber: Scrubber::new(&store.node, options, peers),
             every: options.every,
@@ -102,7 +106,7 @@ impl ScrubService {
     /// The error lists the nodes that did not start a pass.
     pub async fn start_everywhere(&self, store: &LocalNode) -> Result<(), String> {
         self.scrubber.start_pass();
-        let peers = &NetworkScrubPeers(Arc::clone(&store.network));
+        let peers = &NetworkScrubPeers(Arc::clone(&store.network), store.peers.clone());
         let calls = store.other_members().into_iter().map(|(node, name)| async move {
             peers.call(node, ScrubRequest::Start).await.is_none().then_some(name)
         });

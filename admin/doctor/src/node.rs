@@ -355,16 +355,6 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             };
             notes.add(Severity::Warning, format!("The node {name} cannot be reached."), advice);
         }
-        if node.disk_full {
-            let found = format!("The disk of the node {name} is full.");
-            notes.subsystem(Subsystem::Disk, |notes| {
-                notes.add(
-                    Severity::Warning,
-                    found,
-                    "Free up space on that node, or lower its store.disk_reserve.",
-                );
-            });
-        }
         if let Some(ms) = node.clock_ahead_ms
             && ms.unsigned_abs() > CLOCK_OFF_MS
         {

@@ -275,7 +275,13 @@ impl StoreServices {
                             others = troubles,
                             "waiting for the cluster's directory: too few nodes are reachable"
                         );
-                        if let Some(old) = cluster.peers.old_copies(&self.node.status().groups) {
+                        if cluster.peers.is_removed() {
+                            warn!(
+                                "this node was removed from the cluster; stop it, and empty its data directory to join as a new node"
+                            );
+                        } else if let Some(old) =
+                            cluster.peers.old_copies(&self.node.status().groups)
+                        {
                             warn!("{}", mailrook_doctor::old_copy_advice(&old));
                         } else if !cluster.peers.outdated().is_empty() {
                             warn!("{}", mailrook_doctor::outdated_release_advice());

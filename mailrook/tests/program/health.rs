@@ -484,7 +484,7 @@ fn node_failures_show_in_every_health_report() {
         },
         Failure {
             subsystem: "disk",
-            says: "The disk of the node n3 is full",
+            says: "The disk is full",
             cause: |cluster| cluster.restart_with(|config| config.replace("\"1MiB\"", "\"100TiB\"")),
             repair: Cluster::restart_healthy,
         },

@@ -204,7 +204,7 @@ enum CandidateClass {
     /// The node is listed in the group's placement record, and is about to become a learner.
     Recorded,
     Other,
-    /// The node is a learner with a full disk, whose data may still become useful.
+    /// The node is a learner whose disk is full or too small. Its data may still become useful.
     FullLearner,
 }
 
@@ -215,7 +215,8 @@ fn candidate_class(
     planned: &BytesByNode,
 ) -> Option<CandidateClass> {
     if group.learner(id).is_some() && cluster.can_keep_replicas(id) {
-        let full = cluster.node(id).is_some_and(|node| node.disk_full);
+        let full =
+            cluster.node(id).is_some_and(|node| node.disk_full) || cluster.space.exceeds(id, 100);
         return Some(if full { CandidateClass::FullLearner } else { CandidateClass::Learner });
     }
     if !cluster.is_eligible(id) {

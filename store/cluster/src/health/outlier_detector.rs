@@ -132,7 +132,13 @@ impl OutlierDetector {
             let baselines = peers.iter().filter_map(|peer| peer.baseline_ms(cause));
             let mut baselines: Vec<u32> = baselines.collect();
             baselines.sort_unstable();
-            let peers_ms = *baselines.get(baselines.len() / 2)?;
+            let median = baselines.len() / 2;
+            let rank = match cause {
+                // Two slow followers delay a group of three, however many other peers are fast.
+                SlowOperation::ReadBarrier => median.max(baselines.len().saturating_sub(2)),
+                _ => median,
+            };
+            let peers_ms = *baselines.get(rank)?;
             (latency_ms / OUTLIER_FACTOR >= peers_ms).then_some(Degradation {
                 cause,
                 latency_ms,
@@ -199,6 +205,10 @@ mod tests {
             let healthy = site_distances_ms.iter().map(|ms| (sample(SlowOperation::RoundTrip, *ms), None));
             let (nodes, expected): (Vec<_>, Vec<_>) = slow.chain(healthy).unzip();
             for (index, expected) in expected.into_iter().enumerate() {
+                if expected == Some(SlowOperation::ReadBarrier) && faults.len() > 2 {
+                    // The two other slow nodes may be its followers.
+                    continue;
+                }
                 let mut peers = nodes.clone();
                 prop_assert_eq!(lasting_verdict(peers.remove(index), &peers), expected);
             }
@@ -231,7 +241,11 @@ mod tests {
     fn leader_is_not_blamed_for_its_followers() {
         let leader = sample(SlowOperation::ReadBarrier, 5000);
         for follower in [sample(SlowOperation::Fsync, 5000), HealthSample::default()] {
-            assert_eq!(lasting_verdict(leader, &[follower; 2]), None);
+            for healthy in 0..=6 {
+                let mut peers = vec![sample(SlowOperation::Fsync, 1); healthy];
+                peers.extend([follower; 2]);
+                assert_eq!(lasting_verdict(leader, &peers), None);
+            }
         }
     }
 

@@ -74,16 +74,32 @@ impl ReplicaSteps {
             tracing::info!(%shard, action = ?step.action, reason = step.reason, "executing a placement action");
         }
         let executor = placement_executor(context, cluster, shard);
-        self.spawn(shard, Box::pin(async move { executor.execute(step.action).await }));
+        let status = executor.group.as_ref().and_then(|group| group.status.as_ref());
+        let replicas = status.map_or(0, |status| status.voters.len() + status.learners.len());
+        let may_be_slow = verifies_whole_replica(&step.action, replicas);
+        let executed = Box::pin(async move { executor.execute(step.action).await });
+        self.spawn_with(shard, may_be_slow, executed);
     }
 
     fn spawn(&mut self, shard: ShardId, step: BoxFuture<'static, Result<(), PlacementStepError>>) {
+        self.spawn_with(shard, false, step);
+    }
+
+    fn spawn_with(
+        &mut self,
+        shard: ShardId,
+        may_be_slow: bool,
+        step: BoxFuture<'static, Result<(), PlacementStepError>>,
+    ) {
         let busy = Arc::clone(&self.groups_with_step);
         self.tasks.spawn(async move {
             match tokio::time::timeout(STEP_MAX, catch_panic("placement-step", step)).await {
                 Ok(Some(Ok(())) | None) => {}
                 Ok(Some(Err(cause))) => {
                     tracing::warn!(%shard, cause = cause.to_string(), "a placement action failed; replanning")
+                }
+                Err(_) if may_be_slow => {
+                    tracing::info!(%shard, "the shard's only replica is still being verified before its first copy")
                 }
                 Err(_) => tracing::warn!(%shard, "a placement action timed out; replanning"),
             }
@@ -164,6 +180,11 @@ impl ReplicaSteps {
     }
 }
 
+/// True if the leader first reads all its data, which can take many times [`STEP_MAX`].
+fn verifies_whole_replica(action: &PlacementAction, replicas: usize) -> bool {
+    replicas == 1 && matches!(action, PlacementAction::AddLearner { .. })
+}
+
 fn placement_executor(
     context: &ClusterController,
     cluster: &ClusterState,
@@ -177,5 +198,18 @@ fn placement_executor(
         control_service: Arc::clone(&context.control_service),
         group: group.cloned(),
         can_remove_replicas: cluster.settings.feature_level >= Feature::ReplicaRemoval.level(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_first_copy_may_time_out_without_a_warning() {
+        let (shard, node) = (ShardId(1), NodeId(2));
+        let add = PlacementAction::AddLearner { shard, node };
+        assert!(verifies_whole_replica(&add, 1) && !verifies_whole_replica(&add, 2));
+        assert!(!verifies_whole_replica(&PlacementAction::DropReplica { shard, node }, 1));
     }
 }

@@ -750,3 +750,14 @@ fn node_is_replaceable_only_if_gone_and_not_needed() {
         assert_eq!(obstacle(&input), Some(ReplacementObstacle::NoQuorum(shard)));
     }
 }
+
+#[test]
+fn learner_that_does_not_fit_yields_to_another_node() {
+    let mut cluster = view(4, &["1* 2 + 3(filling)"]);
+    for (id, used_bytes) in [(1, 300), (2, 300), (3, 900), (4, 100)] {
+        let disk = cluster.disks.entry(NodeId(id)).or_default();
+        (disk.total_bytes, disk.used_bytes) = (1_000, used_bytes);
+        disk.replica_bytes.extend((id < 3).then_some((ShardId(1), 200)));
+    }
+    assert_eq!(planned(&cluster), ["1: add 4"]);
+}

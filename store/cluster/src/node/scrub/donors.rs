@@ -1,10 +1,11 @@
 //! Fetches a chunk of a body from any intact copy, and supplies chunks to other nodes.
 //!
 //! Current replicas are asked first. Failing those, a copy of any age will do, because a chunk's key
-//! identifies its content: that of a lagging, log-only or stopped replica, or in a quarantine.
+//! identifies its content: that of a lagging, log-only or stopped replica, or in any node's quarantine.
 
 use std::sync::{Arc, Weak};
 
+use futures::future::join_all;
 use mailrook_kv::KeySpace;
 use mailrook_types::{NodeId, ShardId};
 
@@ -32,6 +33,8 @@ pub struct ChunkDonors {
     /// The other members, without those that have failed to respond.
     members: Vec<NodeId>,
     has_silent_member: bool,
+    /// Nodes outside the group, which may have left it with quarantined tables.
+    outsiders: Vec<NodeId>,
 }
 
 impl Node {
@@ -46,13 +49,18 @@ impl ChunkDonors {
     pub(super) fn new(node: &Arc<NodeInner>, shard: ShardId) -> Option<ChunkDonors> {
         let status = node.group(shard)?.status();
         let peers = node.scrub_peers.lock().as_ref()?.upgrade()?;
+        let own = node.network.node_id();
+        let members = other_members(&status, own);
+        let mut outsiders = peers.nodes();
+        outsiders.retain(|id| *id != own && !members.contains(id));
         Some(ChunkDonors {
             node: Arc::downgrade(node),
             peers,
             shard,
             applied_index: status.applied_index,
-            members: other_members(&status, node.network.node_id()),
+            members,
             has_silent_member: false,
+            outsiders,
         })
     }
 
@@ -71,10 +79,29 @@ impl ChunkDonors {
                 }
             }
         }
-        salvage(&self.node, self.shard, key.to_vec()).await
+        match salvage(&self.node, self.shard, key.to_vec()).await {
+            Some(value) => Some(value),
+            None => self.fetch_from_outsiders(key).await,
+        }
     }
 
-    /// True if no request has gone unanswered.
+    async fn fetch_from_outsiders(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+        let (asked, mut found) = (std::mem::take(&mut self.outsiders), None);
+        let mut calls = Vec::new();
+        for node in &asked {
+            let call = peer_calls::chunk(self.shard, key.to_vec(), ANY_INDEX);
+            calls.push(peer_calls::send(&*self.peers, *node, call));
+        }
+        for (node, response) in asked.into_iter().zip(join_all(calls).await) {
+            if let Some(value) = response {
+                self.outsiders.push(node);
+                found = found.or(value.filter(|value| has_content(value)));
+            }
+        }
+        found
+    }
+
+    /// True if no request to a member has gone unanswered.
     pub(super) fn have_all_responded(&self) -> bool {
         !self.has_silent_member
     }

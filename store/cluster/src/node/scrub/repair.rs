@@ -34,6 +34,9 @@ pub(super) const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
 pub trait ScrubPeers: Send + Sync + 'static {
     /// Invokes [`Scrubber::answer`] on `node`. Returns `None` if there is no response.
     fn call(&self, node: NodeId, request: ScrubRequest) -> BoxFuture<'_, Option<ScrubResponse>>;
+
+    /// Lists the other nodes of the cluster.
+    fn nodes(&self) -> Vec<NodeId>;
 }
 
 /// Request to the scrubber of another node. Variants and fields may only be added.

@@ -48,6 +48,10 @@ impl ScrubPeers for Scrubbers {
         }
         .boxed()
     }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.by_node.lock().keys().copied().collect()
+    }
 }
 
 impl Scrubbers {
@@ -480,4 +484,22 @@ async fn removed_replica_with_damaged_tables_is_quarantined() {
     drop(replica);
     node.remove_replica(ONE, position).await.unwrap();
     assert!(node.has_quarantined_files().unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quarantine_of_a_former_member_supplies_bodies() {
+    let (cluster, _) = filled_cluster().await;
+    let leader = cluster.leader(ONE).await;
+    let former = cluster.other_than(leader);
+    let mut staying = cluster.ids();
+    staying.remove(&former);
+    let (leader, former) = (&cluster.nodes[&leader], &cluster.nodes[&former]);
+    leader.change_voters(ONE, staying).await.unwrap();
+    leader.remove_learner(ONE, former.node_id()).await.unwrap();
+    former.quarantine_replica(ONE).await.unwrap();
+    // The remaining member does not respond.
+    let scrubbers = Scrubbers::start([leader, former]);
+    let mut donors = leader.chunk_donors(ONE).unwrap();
+    assert_eq!(donors.fetch(&1_u64.to_be_bytes()).await, Some(body(1)));
+    scrubbers.stop().await;
 }
