@@ -33,7 +33,7 @@ class Service(Host):
             path = create_volume(f"{directory.name}-{source}") if is_named else directory / source
             mounts.append((path, target, mode))
         environment = (variables if "env_file" in service else {}) | service.get("environment", {})
-        hostname = service.get("hostname", name)
+        hostname = environment.get("MAILROOK__HOSTNAME") or service.get("hostname", name)
         super().__init__(hostname, [hostname], mounts, environment)
 
     def start(self):
@@ -65,4 +65,6 @@ def production_machine(kind, name):
         "MAILROOK__ACME__DIRECTORY": "https://127.0.0.1:14000/dir",
         "MAILROOK__FILTER__ENABLED": "false",
     }
-    return Service(directory, "mailrook", variables)
+    service = Service(directory, "mailrook", variables)
+    assert "hostname" not in service.definition, "Docker's DNS would hide the public address"
+    return service

@@ -7,7 +7,9 @@ services:
     # No image is published, so a registry's image of this name would be a stranger's.
     pull_policy: never
     build: { context: ../../.., dockerfile: mailrook/dist/Containerfile }
-    hostname: ${MAIL_HOST:?put the DNS name of this machine in .env, such as MAIL_HOST=mail.example.org}
+    environment:
+      # Not `hostname:`, for which Docker's DNS would answer with the container's private address.
+      MAILROOK__HOSTNAME: ${MAIL_HOST:?put the DNS name of this machine in .env, such as MAIL_HOST=mail.example.org}
     # Any setting can be given in .env, such as MAILROOK__LOG__FORMAT=json.
     env_file: [{ path: .env, required: false }]
     ports:
