@@ -66,6 +66,7 @@ const IMAP_CAPABILITIES: Extensions = &[
     ("SORT=DISPLAY", &["SORT"]),
     ("UIDONLY", &["ENABLE"]),
     ("UTF8=ACCEPT", &["ENABLE"]),
+    ("XLIST", &["SPECIAL-USE"]),
     // RFC 9051 Appendix E: a client may infer these from IMAP4rev2.
     (
         "IMAP4rev2",

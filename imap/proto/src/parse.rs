@@ -97,6 +97,7 @@ fn command_with_arguments(name: &str, input: &mut Input<'_>) -> ParseResult<Imap
         "SETMETADATA" => metadata::set(input),
         "NOTIFY" => notify::notify(input),
         "LIST" => list::list(input),
+        "XLIST" => list::xlist(input),
         "LSUB" => list::lsub(input),
         "SEARCH" => search::search(input, false),
         "SORT" => search::sort(input, false),

@@ -317,17 +317,22 @@ impl BufferedStream {
         self.shut_down().await;
     }
 
-    /// Like [`BufferedStream::close`], but then discards input for up to `CLOSE_TIMEOUT`. Unread
-    /// input would reset the connection, and the client would lose the last responses.
-    pub(crate) async fn close_lingering(mut self) {
-        self.shut_down().await;
-        if let Some(stream) = self.stream.take() {
+    /// After [`BufferedStream::shut_down`], discards input for up to `CLOSE_TIMEOUT` if the client is
+    /// still sending. Unread input would reset the connection, and the last responses would be lost.
+    pub(crate) async fn linger(mut self) {
+        let Some(mut stream) = self.stream.take() else {
+            return;
+        };
+        let is_sending = !self.input().is_empty()
+            || matches!(timeout(IN_FLIGHT_TIMEOUT, stream.read_u8()).await, Ok(Ok(_)));
+        if is_sending {
             // The connection is closed either way.
             let _ = timeout(CLOSE_TIMEOUT, stream.linger()).await;
         }
     }
 
-    async fn shut_down(&mut self) {
+    /// Sends the remaining output and closes the write side, within `CLOSE_TIMEOUT`.
+    pub(crate) async fn shut_down(&mut self) {
         let shutdown = async {
             self.flush().await?;
             match &mut self.stream {
@@ -342,6 +347,10 @@ impl BufferedStream {
 
 /// Timeout for the final flush. A client that is reading at all accepts the data immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Wait for input that a client sent before it saw the close: a slow round trip. It is short,
+/// because an idle client that does not close delays a shutdown by this much.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Waits up to `within` for a write of at least one byte.
 async fn write_within(

@@ -19,6 +19,7 @@ use tokio::time::Duration;
 use crate::{
     MailAccessContext, MailClientConnection,
     account::LoggedInAccount,
+    buffered_stream::BufferedStream,
     command::{self, append::AppendInProgress, fetch::FetchPipeline},
     command_result::{
         CommandError, CommandResult, TaggedResponse, end_reason_text, log_forced_close,
@@ -82,16 +83,22 @@ async fn end_session(mut session: ImapSession, end: Result<(), CommandError>) {
         Err(CommandError::Connection(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
             tracing::debug!(%error, "the connection failed");
         }
-        Err(CommandError::CloseSession(reason))
-            if session.selected.is_some() && !session.stream.input().is_empty() =>
+        Err(failure @ (CommandError::CloseSession(_) | CommandError::Terminated(_)))
+            if session.account.is_some() =>
         {
-            tracing::debug!(reason, "closing a session with pipelined commands");
-            return session.stream.close_lingering().await;
+            tracing::debug!(?failure, "closing the session");
+            session.stream.shut_down().await;
+            return release_session(session).linger().await;
         }
         Err(failure) => tracing::debug!(?failure, "closing the session"),
         Ok(()) => {}
     }
     session.stream.close().await;
+}
+
+/// Drops all but the connection, so that nothing that waits for the session's end is delayed.
+fn release_session(session: ImapSession) -> BufferedStream {
+    session.stream
 }
 
 impl ImapSession {

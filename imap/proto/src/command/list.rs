@@ -16,6 +16,8 @@ pub struct ListCommand {
     pub returns: ListReturnOptions,
     /// True if any part of the extended syntax was used (RFC 5258 §3).
     pub extended: bool,
+    /// True for `XLIST`, Gmail's predecessor of RFC 6154, which has only the basic syntax.
+    pub is_xlist: bool,
 }
 
 /// The selection options of LIST (RFC 5258 §3.1).

@@ -47,6 +47,15 @@ pub(super) fn list(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     Ok(ImapCommand::List(list))
 }
 
+pub(super) fn xlist(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
+    input.expect_space("a reference name")?;
+    let reference = input.mailbox_pattern("a reference name")?;
+    input.expect_space("a mailbox pattern")?;
+    let patterns = vec![pattern(input)?];
+    let list = ListCommand { reference, patterns, is_xlist: true, ..ListCommand::default() };
+    Ok(ImapCommand::List(list))
+}
+
 pub(super) fn lsub(input: &mut Input<'_>) -> ParseResult<ImapCommand> {
     input.expect_space("a reference name")?;
     let reference = input.mailbox_pattern("a reference name")?;

@@ -17,6 +17,19 @@ impl ImapResponseWriter<'_> {
         self.list_entry(b"* LIST (", entry);
     }
 
+    /// `* XLIST (…) "/" name`, with the attributes that Gmail has for INBOX and Junk. They precede
+    /// the entry's own, of which there must be one.
+    pub fn xlist(&mut self, entry: &ListResponse<'_>) {
+        let start: &[u8] = if entry.name == "INBOX" {
+            b"* XLIST (\\Inbox "
+        } else if entry.special_uses.contains(&SpecialUse::Junk) {
+            b"* XLIST (\\Spam "
+        } else {
+            b"* XLIST ("
+        };
+        self.list_entry(start, entry);
+    }
+
     /// `* LSUB (…) "/" name` (RFC 3501 §7.2.3), without extended data.
     pub fn lsub(&mut self, attributes: ListAttributes, special_uses: &[SpecialUse], name: &str) {
         let entry = ListResponse { attributes, special_uses, name, ..ListResponse::default() };

@@ -55,7 +55,7 @@ pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> Comma
             name: &root,
             ..ListResponse::default()
         };
-        session.writer().verbatim().list(&entry);
+        send_entry(session, &entry, list);
         return Ok(TaggedResponse::ok("LIST completed"));
     }
     let own = session.account()?.id;
@@ -416,7 +416,14 @@ fn send_list_response(
         child_subscribed: recursive_match && select_subscribed && selected_below,
         old_name: None,
     };
-    session.writer().verbatim().list(&entry);
+    send_entry(session, &entry, list);
+}
+
+fn send_entry(session: &mut ImapSession, entry: &ListResponse<'_>, list: &ListCommand) {
+    match list.is_xlist {
+        true => session.writer().verbatim().xlist(entry),
+        false => session.writer().verbatim().list(entry),
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,24 @@ use mailrook_types::MailboxName;
 use super::rig::{Door, Rig};
 
 #[tokio::test]
+async fn xlist_names_the_special_folders() {
+    let rig = Rig::new().await;
+    rig.logged_in()
+        .await
+        .play(
+            r#"C: a1 XLIST "" "*"
+               S: * XLIST (\HasNoChildren \Archive) "/" Archive
+               S: * XLIST (\HasNoChildren \Drafts) "/" Drafts
+               S: * XLIST (\Inbox \HasNoChildren) "/" INBOX
+               S: * XLIST (\Spam \HasNoChildren \Junk) "/" Junk
+               S: * XLIST (\HasNoChildren \Sent) "/" Sent
+               S: * XLIST (\HasNoChildren \Trash) "/" Trash
+               S: a1 OK ..."#,
+        )
+        .await;
+}
+
+#[tokio::test]
 async fn lists() {
     let rig = Rig::new().await;
     rig.logged_in()

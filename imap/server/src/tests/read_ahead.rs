@@ -133,6 +133,19 @@ async fn a_client_that_is_still_pipelining_gets_bye() {
     imap.lines_until("* BYE").await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_client_whose_command_crosses_a_shutdown_gets_bye() {
+    let rig = Rig::new().await;
+    let mut imap = rig.logged_in().await;
+    rig.trigger.shut_down();
+    for millis in [100, 1_000] {
+        tokio::time::sleep(std::time::Duration::from_millis(millis)).await;
+        // This fails if the server has dropped the connection.
+        imap.send(b"a1 NOOP\r\n").await;
+    }
+    imap.lines_until("* BYE").await;
+}
+
 #[tokio::test]
 async fn a_short_fetch_prefetches_nothing() {
     let rig = Rig::new().await;

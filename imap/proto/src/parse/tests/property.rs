@@ -326,6 +326,7 @@ fn list() -> impl Strategy<Value = ImapCommand> {
                     select,
                     returns,
                     extended: true,
+                    is_xlist: false,
                 })
             }
         ),
