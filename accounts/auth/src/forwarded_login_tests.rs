@@ -97,6 +97,9 @@ async fn the_web_is_refused_with_a_reason_and_submission_works() {
     for scope in [CredentialScope::Browser, CredentialScope::Jmap] {
         let step = site.log_in(scope, "local").await;
         assert!(matches!(step, LoginStep::Failed(LoginFailure::HomeElsewhere)));
+        // A stranger does not learn the reason.
+        let step = site.log_in(scope, "guess").await;
+        assert!(matches!(step, LoginStep::Failed(LoginFailure::Credentials)));
     }
     let step = site.log_in(CredentialScope::Smtp, "local").await;
     assert!(matches!(step, LoginStep::Done(_)));

@@ -205,6 +205,8 @@ pub struct LoginDriver {
     is_logged: bool,
     /// True if the user's domain is suspended.
     is_suspended: bool,
+    /// True if the mechanism is a variant of SCRAM.
+    is_scram: bool,
 }
 
 impl LoginServices {
@@ -271,7 +273,7 @@ impl LoginDriver {
         let (logins, directory) = (place.logins, place.directory);
         let (mut login, step) =
             LoginDriver::begin(place, |sasl| SaslExchange::start(mechanism, initial, sasl));
-        login.protocol = protocol;
+        (login.protocol, login.is_scram) = (protocol, mechanism.is_scram());
         let step = login.advance(step, logins, directory).await;
         (Some(login), step)
     }
@@ -316,6 +318,7 @@ impl LoginDriver {
             trial: None,
             is_logged: false,
             is_suspended: false,
+            is_scram: false,
         };
         (login, step)
     }
@@ -473,13 +476,8 @@ impl LoginDriver {
                 _ => target = LoginTarget::Unknown,
             }
         }
-        if self.scope != CredentialScope::Smtp && self.acts_as.is_none() {
+        if self.is_proxied() && self.acts_as.is_none() {
             self.forward = ForwardedLogin::prepare(&target, self.protocol, directory).await?;
-        }
-        if self.forward.is_some() && !self.is_proxied() {
-            let client = LoginClient::of(self.attempt);
-            log_refused_login_as(self.protocol, client, Some(name), "lives at a back end");
-            return Err(LoginFailure::HomeElsewhere);
         }
         Ok(match target {
             LoginTarget::Account(account) => Some(account),
@@ -530,11 +528,18 @@ impl LoginDriver {
     /// Forwards a locally verified login if its user is hosted on an external back end.
     async fn route(&mut self, step: LoginStep, directory: &dyn AccountDirectory) -> LoginStep {
         let user = match step {
-            LoginStep::Done(user) if self.is_proxied() && !user.account.record.home.is_here() => {
-                user
-            }
+            LoginStep::Done(user) if !user.account.record.home.is_here() => user,
             other => return other,
         };
+        if self.scope == CredentialScope::Smtp {
+            return LoginStep::Done(user);
+        }
+        // Refused only now, so that a stranger does not learn where an address is hosted.
+        if !self.is_proxied() {
+            let (client, name) = (LoginClient::of(self.attempt), self.user.as_deref());
+            log_refused_login_as(self.protocol, client, name, "lives at a back end");
+            return LoginStep::Failed(LoginFailure::HomeElsewhere);
+        }
         let forward = ForwardedLogin::of_verified(user, self.protocol, directory);
         match Box::pin(forward).await {
             Ok(mut login) => {
@@ -795,6 +800,9 @@ impl LoginDriver {
         let Some(account) = self.account.take() else {
             return LoginStep::Failed(LoginFailure::Unavailable);
         };
+        if self.is_scram {
+            logins.foreign_passwords.record_scram_login();
+        }
         let index = verifier.and_then(|verifier| self.known_passwords.get(verifier));
         let password = index.and_then(|index| account.record.credentials.get(*index).cloned());
         let client = LoginClient::of(self.attempt);
