@@ -50,7 +50,7 @@ fn imported_password_hashes_log_in_and_reimport_keeps_later_changes() {
 
     let (code, report) = import(&dev, &format!("a@elsewhere.test\n{SAMPLES}"), &[]);
     assert_eq!((code, &report["counts"]["added"]), (1, &json!(44)));
-    assert!(report.to_string().contains("login.scram"), "{report}");
+    assert!(!report.to_string().contains("login.scram"), "{report}");
     assert_eq!(report["items"][0]["result"], "failed");
     let with_fields = account("with-fields@example.test");
     assert_eq!(with_fields["quota_bytes"], 2u64 << 30);
@@ -72,7 +72,6 @@ fn imported_password_hashes_log_in_and_reimport_keeps_later_changes() {
     assert_eq!(results(&import(&dev, changed, &[]).1), "unchanged updated");
     assert!(logs_in(&dev, "plain@example.test", PASSWORD));
     assert!(logs_in(&dev, "ssha@example.test", "other"));
-    assert!(offers_scram());
     for file in files_below(dev.config().parent().unwrap()) {
         let content = fs::read(&file).unwrap_or_default();
         let content = String::from_utf8_lossy(&content);

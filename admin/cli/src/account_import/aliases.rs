@@ -1,12 +1,12 @@
-//! Imports the rows that are not accounts. Targets and grants are only ever added, and a catch-all
-//! or a forwarding that is already set is kept.
+//! Imports the rows that are not accounts. Targets and grants are only ever added, and a catch-all,
+//! a forwarding or a vacation reply that is already set is kept.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{
     AdminClient, AdminClientError, AdminReply, AdminRequest, AliasInfo, DelegationRequest,
     ImportOutcome,
     ImportResult::{Added, Failed, Skipped, Unchanged},
-    LifecycleRequest,
+    LifecycleRequest, VacationInfo,
 };
 use mailrook_types::Address;
 
@@ -101,6 +101,10 @@ async fn carry_out(
         Change::Alias { address, targets } => {
             return add_alias(&address, &targets, outcome, destination, client).await;
         }
+        Change::Vacation { address, vacation } => {
+            let set = set_vacation(address, *vacation, destination, client).await;
+            return set.or_else(|error| refusal(error).map(failed));
+        }
         Change::Domain { domain, alias_of } => match alias_of {
             Some(primary) => LifecycleRequest::domain_alias_add(domain, primary).request,
             None => AdminRequest::domain_add(domain, false).request,
@@ -139,6 +143,27 @@ async fn existing_forwarding(
     }
     let note = format!("keeps its existing forwarding {present}");
     Ok((!present.targets.is_empty()).then(|| ImportOutcome::noted(Skipped, note)))
+}
+
+/// Sets a vacation reply, unless the account has one, even one that is turned off.
+async fn set_vacation(
+    address: Address,
+    vacation: VacationInfo,
+    destination: &Destination,
+    client: &AdminClient,
+) -> Result<ImportOutcome, AdminClientError> {
+    let (sieve, _) = client.send(AdminRequest::sieve_show(address.clone())).await?;
+    if sieve.vacation == vacation {
+        return Ok(ImportOutcome::new(Unchanged));
+    }
+    if sieve.vacation.text.is_some() || sieve.vacation.html.is_some() {
+        return Ok(ImportOutcome::noted(Skipped, "keeps its existing vacation reply"));
+    }
+    // A draft has only the directory.
+    if matches!(destination, Destination::Directory) {
+        client.send(AdminRequest::vacation_set(address, vacation, false)).await?;
+    }
+    Ok(ImportOutcome::new(Added))
 }
 
 /// Adds the targets that the server accepts. One refused target must not cost a list its other

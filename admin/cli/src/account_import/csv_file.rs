@@ -1,8 +1,9 @@
-//! Tables with a header row: spreadsheets, and database exports such as PostfixAdmin's `mailbox`
-//! and `alias`.
+//! Tables with a header row: spreadsheets, and database exports such as PostfixAdmin's `mailbox`,
+//! `alias`, `alias_domain` and `vacation`.
 
-use mailrook_admin_api::ImportedAccount;
-use mailrook_types::{Address, Domain};
+use chrono::{DateTime, Local, NaiveDateTime};
+use mailrook_admin_api::{ImportedAccount, VacationInfo};
+use mailrook_types::{Address, Domain, Timestamp};
 
 use super::{
     AccountFile, Defaults, Entry,
@@ -13,6 +14,7 @@ use super::{
 
 const NAMES: Names = &[
     (Column::Address, ADDRESS_NAMES),
+    (Column::Address, "aliasdomain"),
     (Column::Domain, "domain"),
     (Column::Name, "displayname fullname realname anzeigename name nom"),
     (Column::GivenName, "firstname givenname vorname prénom"),
@@ -32,6 +34,11 @@ const NAMES: Names = &[
     (Column::Backend, "backend"),
     (Column::BackendLogin, "backendlogin"),
 ];
+
+/// Columns that are read from the tables `alias_domain` and `vacation`.
+const ALIAS_DOMAIN_NAMES: &[&str] = &["aliasdomain", "targetdomain", "active"];
+const VACATION_NAMES: &[&str] =
+    &["email", "subject", "body", "active", "domain", "activefrom", "activeuntil"];
 
 /// Row of a table.
 struct Cells<'a> {
@@ -84,7 +91,22 @@ pub(super) fn parse(text: &str, defaults: &Defaults) -> Result<Option<AccountFil
     Ok(Some(file))
 }
 
+fn has_alias_domains(header: &Header) -> bool {
+    header.index(Column::Address).is_some_and(|at| header.names[at] == "aliasdomain")
+}
+
+fn has_vacations(header: &Header) -> bool {
+    header.has_name("subject") && header.has_name("body")
+}
+
 fn is_used(header: &Header, index: usize) -> bool {
+    let name = header.names[index].as_str();
+    if has_alias_domains(header) {
+        return ALIAS_DOMAIN_NAMES.contains(&name);
+    }
+    if has_vacations(header) {
+        return VACATION_NAMES.contains(&name);
+    }
     let lists = [Column::Aliases, Column::Targets, Column::Networks];
     let further = (header.alternatives.iter()).filter(|(column, _)| lists.contains(column));
     let of_alias =
@@ -104,9 +126,22 @@ fn quota_unit(header: &Header) -> Option<String> {
     unit.or_else(|| implied.map(str::to_owned))
 }
 
+/// Parses an SQL time. Without an offset, it is in this machine's time zone.
+fn sql_time(text: &str) -> Result<Timestamp, String> {
+    let zoned = DateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f%#z").ok();
+    let local = || {
+        let time = NaiveDateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f").ok()?;
+        Some(time.and_local_timezone(Local).earliest()?.fixed_offset())
+    };
+    let time = zoned.or_else(local).map(|time| Timestamp(time.timestamp_millis()));
+    time.ok_or_else(|| format!("{text:?} is not a time such as 2030-01-31 23:59:59"))
+}
+
 impl Cells<'_> {
     fn read(&self, file: &mut AccountFile) {
         let read = match self.header.index(Column::Targets) {
+            _ if has_alias_domains(self.header) => self.read_alias_domain(file),
+            _ if has_vacations(self.header) => self.read_vacation(file),
             Some(_) => self.read_alias(file),
             None => self.read_account(file),
         };
@@ -206,6 +241,40 @@ impl Cells<'_> {
         Ok(())
     }
 
+    fn read_alias_domain(&self, file: &mut AccountFile) -> Result<(), String> {
+        let domain = |name: &str| {
+            let text = self.record.named(name).unwrap_or_default();
+            Domain::parse(text).map_err(|error| error.to_string())
+        };
+        let (domain, primary) = (domain("aliasdomain")?, domain("targetdomain")?);
+        match self.is_disabled()? {
+            true => file.skip(self.line, domain.as_str(), "not active"),
+            false => file.push(self.line, Entry::Domain { domain, alias_of: Some(primary) }),
+        }
+        Ok(())
+    }
+
+    fn read_vacation(&self, file: &mut AccountFile) -> Result<(), String> {
+        let address = self.address()?;
+        let time = |name: &str| self.record.named(name).map(sql_time).transpose();
+        if self.is_disabled()? || time("activeuntil")?.is_some_and(|end| end <= Timestamp::now()) {
+            file.skip(self.line, &address.to_string(), "not active");
+            return Ok(());
+        }
+        // PostfixAdmin replaces the placeholder with the original subject, as Mailrook's default does.
+        let subject = self.record.named("subject").filter(|text| !text.contains("$SUBJECT"));
+        let vacation = Box::new(VacationInfo {
+            enabled: true,
+            from: time("activefrom")?.map(Timestamp::rfc3339),
+            until: time("activeuntil")?.map(Timestamp::rfc3339),
+            subject: subject.map(str::to_owned),
+            text: self.record.named("body").map(str::to_owned),
+            html: None,
+        });
+        file.push(self.line, Entry::Vacation { address, vacation });
+        Ok(())
+    }
+
     fn read_alias(&self, file: &mut AccountFile) -> Result<(), String> {
         let name = self.get(Column::Address).unwrap_or_default();
         if self.is_disabled()? {
@@ -223,11 +292,7 @@ impl Cells<'_> {
         for target in self.list(Column::Targets)? {
             // PostfixAdmin's vacation service: `user#domain@autoreply.domain`.
             if target.contains(&format!("#{domain}@")) {
-                file.skip(
-                    self.line,
-                    name,
-                    "has a vacation reply; it is not imported, so set it again in Mailrook",
-                );
+                file.skip(self.line, name, "has a vacation reply; import the table vacation too");
                 continue;
             }
             let target = values::address(target, Some(&domain))

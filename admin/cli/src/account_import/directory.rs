@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use mailrook_admin_api::{
     ImportOutcome,
     ImportResult::{Added, Failed, Skipped, Unchanged, Updated},
+    VacationInfo,
 };
 use mailrook_types::{Address, Domain, RecipientDelimiters};
 
@@ -52,6 +53,7 @@ pub(super) enum Change {
     Forwarding { address: Address, targets: Vec<Address>, keep_copy: bool, suspend: bool },
     CatchAll { domain: Domain, target: Address },
     SendAs { address: Address, grantee: Address },
+    Vacation { address: Address, vacation: Box<VacationInfo> },
 }
 
 /// Targets that are left out, by reason.
@@ -79,6 +81,13 @@ impl Directory {
             }
             Entry::CatchAll { domain, target } => self.set_catch_all(domain, target),
             Entry::SendAs { address, grantee } => self.grant(address, grantee),
+            Entry::Vacation { address, vacation } => {
+                let (address, vacation) = (address.to_lowercase(), vacation.clone());
+                match self.accounts.contains(&address) {
+                    true => Ok(added(Change::Vacation { address, vacation })),
+                    false => Err(failed("there is no such account; import the accounts first")),
+                }
+            }
             Entry::Account(_) | Entry::Other(_) => Err(failed("the server gave no result")),
         };
         decision.unwrap_or_else(|outcome| Decision { change: None, outcome })

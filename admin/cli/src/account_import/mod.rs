@@ -32,7 +32,7 @@ use std::{
 use clap::Args;
 use mailrook_admin_api::{
     AdminRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
-    ImportedSecret,
+    ImportedSecret, VacationInfo,
 };
 use mailrook_types::{Address, Domain};
 
@@ -121,6 +121,10 @@ enum Entry {
         address: Address,
         /// An account, or `address` itself for the members of that alias.
         grantee: Address,
+    },
+    Vacation {
+        address: Address,
+        vacation: Box<VacationInfo>,
     },
     /// A row that is not imported, with its name if that is safe to print.
     Other(Option<String>),
@@ -335,11 +339,13 @@ fn import(rows: &mut [Row], destination: &Destination, context: &Context) -> Res
     }
     for batch in pending.chunks_mut(IMPORTED_ACCOUNTS_MAX) {
         let accounts = Vec::from_iter(batch.iter().map(|(account, _)| account.clone()));
-        let call = AdminRequest::account_import(accounts.clone(), false);
-        let outcomes = context.ask_all(|client| async move {
-            Ok(match destination.send(&client, &call.request).await? {
-                Some(reply) => call.decoder.decode(reply)?,
-                None => client.send(AdminRequest::account_import(accounts, true)).await?,
+        let outcomes = import_batch(&accounts, |accounts| {
+            let call = AdminRequest::account_import(accounts.clone(), false);
+            context.ask_all(|client| async move {
+                Ok(match destination.send(&client, &call.request).await? {
+                    Some(reply) => call.decoder.decode(reply)?,
+                    None => client.send(AdminRequest::account_import(accounts, true)).await?,
+                })
             })
         })?;
         for ((_, slot), outcome) in batch.iter_mut().zip(outcomes) {
@@ -352,6 +358,30 @@ fn import(rows: &mut [Row], destination: &Destination, context: &Context) -> Res
     }
     let directory = aliases::fetch_directory(rows, aliases, context)?;
     aliases::import(rows, directory, destination, context)
+}
+
+/// Imports accounts with `send`. The server refuses a whole request for one domain or back end that
+/// is beyond the caller's role, so a refused request is repeated in parts.
+fn import_batch(
+    accounts: &[ImportedAccount],
+    send: impl Fn(Vec<ImportedAccount>) -> Result<Vec<ImportOutcome>, CliError>,
+) -> Result<Vec<ImportOutcome>, CliError> {
+    match send(accounts.to_vec()) {
+        Err(CliError::Refused(_)) => {}
+        result => return result,
+    }
+    // A refusal that no account has caused stops the import.
+    send(Vec::new())?;
+    let mut outcomes = Vec::new();
+    for part in accounts.chunk_by(|one, next| {
+        one.address.domain == next.address.domain && one.backend == next.backend
+    }) {
+        match send(part.to_vec()) {
+            Err(CliError::Refused(why)) => outcomes.extend(part.iter().map(|_| failed(&why))),
+            result => outcomes.extend(result?),
+        }
+    }
+    Ok(outcomes)
 }
 
 fn failed(reason: impl Into<String>) -> ImportOutcome {

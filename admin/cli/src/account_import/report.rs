@@ -62,6 +62,7 @@ pub(super) fn describe(entry: &Entry) -> Vec<String> {
                 None => "domain".to_owned(),
             }];
         }
+        Entry::Vacation { .. } => return vec!["vacation reply".to_owned()],
         Entry::SendAs { address, grantee } => {
             return vec![match grantee == address {
                 true => "send-as for its members".to_owned(),
@@ -92,6 +93,7 @@ pub(super) fn name(entry: &Entry) -> Option<String> {
     match entry {
         Entry::Account(ImportedAccount { address, .. })
         | Entry::Alias { address, .. }
+        | Entry::Vacation { address, .. }
         | Entry::SendAs { address, .. } => Some(address.to_string()),
         Entry::CatchAll { domain, .. } => Some(format!("@{domain}")),
         Entry::Domain { domain, .. } => Some(domain.to_string()),
@@ -141,6 +143,7 @@ fn to_json(row: &Row) -> Value {
         Entry::CatchAll { target, .. } => json!({"kind": "catch-all", "targets": [target]}),
         Entry::Domain { alias_of, .. } => json!({"kind": "domain", "alias_of": alias_of}),
         Entry::SendAs { grantee, .. } => json!({"kind": "send-as", "grantee": grantee}),
+        Entry::Vacation { .. } => json!({"kind": "vacation"}),
         Entry::Other(_) => json!({"kind": null}),
     };
     value["line"] = json!((row.line != NO_LINE).then_some(row.line));

@@ -139,6 +139,11 @@ impl<'a> Record<'a> {
         self.value(self.table.header.index(column)?)
     }
 
+    /// Like [`Record::get`], for the column with this name.
+    pub(super) fn named(&self, name: &str) -> Option<&str> {
+        self.value(self.table.header.names.iter().position(|known| known == name)?)
+    }
+
     /// Content of the address column.
     pub(crate) fn user(&self) -> &str {
         self.get(Column::Address).unwrap_or_default()

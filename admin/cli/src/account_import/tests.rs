@@ -101,7 +101,7 @@ fn postfixadmin_exports_give_accounts_and_aliases() {
         "2 all@a.test to a@a.test, x@b.test",
         "3 @a.test to a@a.test",
         "4 old@a.test Skipped: not active",
-        "5 a@a.test Skipped: has a vacation reply; it is not imported, so set it again in Mailrook",
+        "5 a@a.test Skipped: has a vacation reply; import the table vacation too",
         "5 a@a.test to a@a.test",
     ];
     assert_eq!(lines(alias, &Defaults::default()), expected);
@@ -467,4 +467,46 @@ fn allow_nets_disables_the_account_unless_it_is_waived() {
             assert_eq!(disabled, expected, "{found:?}");
         }
     }
+}
+
+#[test]
+fn postfixadmin_tables_give_alias_domains_and_vacation_replies() {
+    let domains = "alias_domain\ttarget_domain\tcreated\tactive\n\
+                   b.test\ta.test\t2020-01-01 00:00:00\t1\n\
+                   c.test\ta.test\t2020-01-01 00:00:00\t0\n";
+    let rows = file(domains.as_bytes(), &Defaults::default()).unwrap().rows;
+    let (domain, alias_of) = (Domain::parse("b.test").unwrap(), Domain::parse("a.test").ok());
+    assert_eq!(rows[0].entry, Entry::Domain { domain, alias_of });
+    assert_eq!(report::result(&rows[1]), ImportResult::Skipped);
+
+    let vacations = "email,subject,body,activefrom,activeuntil,active\n\
+                     a@a.test,Away,Back soon,2020-01-01 00:00:00,2099-01-01 12:00:00+02,t\n\
+                     b@a.test,Away,Back soon,2020-01-01 00:00:00,2020-01-02 00:00:00,t\n\
+                     c@a.test,Away,Back soon,2020-01-01 00:00:00,2099-01-01 00:00:00,f\n";
+    let expected = [
+        "2 a@a.test vacation reply",
+        "3 b@a.test Skipped: not active",
+        "4 c@a.test Skipped: not active",
+    ];
+    assert_eq!(lines(vacations, &Defaults::default()), expected);
+    let rows = file(vacations.as_bytes(), &Defaults::default()).unwrap().rows;
+    let Entry::Vacation { vacation, .. } = &rows[0].entry else { panic!("{rows:?}") };
+    assert_eq!(vacation.until.as_deref(), Some("2099-01-01T10:00:00Z"));
+    assert_eq!(vacation.text.as_deref(), Some("Back soon"));
+}
+
+#[test]
+fn account_outside_the_role_fails_alone() {
+    let accounts = ["a@own.test", "b@other.test", "c@own.test"]
+        .map(|address| ImportedAccount::new(Address::parse(address).unwrap()));
+    let refusal = || CliError::Refused("not covered".to_owned());
+    let outcomes = import_batch(&accounts, |part| {
+        match part.iter().all(|account| account.address.domain.as_str() == "own.test") {
+            true => Ok(part.iter().map(|_| ImportOutcome::new(ImportResult::Added)).collect()),
+            false => Err(refusal()),
+        }
+    });
+    let results = Vec::from_iter(outcomes.unwrap().iter().map(|outcome| outcome.result));
+    assert_eq!(results, [ImportResult::Added, ImportResult::Failed, ImportResult::Added]);
+    assert!(import_batch(&accounts, |_| Err(refusal())).is_err());
 }
