@@ -10,7 +10,7 @@ use std::{
 use mailrook_types::MailboxName;
 
 use crate::{
-    Folder, Message, files, maildir,
+    AccountData, Folder, Message, files, maildir,
     manifest::{ExportedAccounts, Manifest, ManifestFolder},
     mbox,
 };
@@ -29,6 +29,8 @@ pub enum Format {
 pub struct Export {
     /// Accounts that the manifest will list.
     pub accounts: ExportedAccounts,
+    /// Data that is written beside the mail.
+    pub data: AccountData,
     format: Format,
     root: PathBuf,
     folders: BTreeMap<String, ManifestFolder>,
@@ -53,6 +55,7 @@ impl Export {
         files::create(&root.join(Manifest::INCOMPLETE_MARKER))?;
         Ok(Export {
             accounts: ExportedAccounts::default(),
+            data: AccountData::default(),
             format,
             root: root.to_owned(),
             folders: BTreeMap::new(),
@@ -93,6 +96,7 @@ impl Export {
         if self.format == Format::Maildir {
             maildir::write_subscriptions(&self.root, &subscriptions)?;
         }
+        self.data.write(&self.root)?;
         let manifest = Manifest {
             version: Manifest::VERSION,
             folders: self.folders,

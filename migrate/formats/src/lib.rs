@@ -11,6 +11,7 @@
 //!
 //! *Architecture Invariant:* this crate knows files only: no mail store, no socket and no async runtime.
 
+mod account_data;
 mod compression;
 mod export;
 mod files;
@@ -24,6 +25,7 @@ mod spill_map;
 #[cfg(test)]
 mod tests;
 
+pub use account_data::{AccountData, ExportedContact, ExportedScript, GroupShare};
 pub use compression::read_decompressed;
 pub use export::{Export, FolderWriter, Format, create_empty_directory};
 pub use manifest::ExportedAccounts;

@@ -9,8 +9,8 @@ use std::{
 use mailrook_types::MailboxName;
 
 use crate::{
-    Entry, ExportedAccounts, Folder, Format, Levels, Problem, files, maildir, manifest::Manifest,
-    mbox,
+    AccountData, Entry, ExportedAccounts, Folder, Format, Levels, Problem, files, maildir,
+    manifest::Manifest, mbox,
 };
 
 /// Mail of one account in files.
@@ -28,6 +28,8 @@ pub struct Source {
     pub is_export: bool,
     /// Accounts that the manifest of an export lists.
     pub accounts: ExportedAccounts,
+    /// Data that an export has beside the mail.
+    pub data: AccountData,
 }
 
 /// Folder that has been found, but not yet read.
@@ -126,6 +128,10 @@ impl Source {
 
     fn apply(&mut self, manifest: Manifest, root: &Path) {
         self.accounts = manifest.accounts;
+        match AccountData::read(root) {
+            Ok(data) => self.data = data,
+            Err(problem) => self.skipped.push(problem),
+        }
         for (path, listed) in manifest.folders {
             let path = root.join(path);
             match self.folders.binary_search_by(|of| of.path.cmp(&path)) {

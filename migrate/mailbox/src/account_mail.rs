@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_admin_api::AdminClient;
 use mailrook_store_api::shard::{
-    ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
+    ContactsPage, ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
 };
 use mailrook_types::{
     AccountId, Address, Call, Flags, Keyword, MailboxName, Rights, SpecialUse, Uid, UidSet,
@@ -148,6 +148,11 @@ impl AccountMail {
     /// Like [`AccountMail::acl`], but includes groups.
     pub async fn shares(&self, folder: &Folder) -> Result<FolderShares, MailError> {
         self.call(request::shares(folder.id)).await
+    }
+
+    /// Reads a page of contact cards. `since` is 0 for the first, and then the last page's `next`.
+    pub async fn contacts(&self, since: u64) -> Result<ContactsPage, MailError> {
+        self.call(request::contacts(since)).await
     }
 
     /// Returns an identity for [`AccountMail::locate`]; `None` if there is no such account.

@@ -20,11 +20,11 @@ impl MailRequest {
     }
 
     /// Returns `import` for a request that changes an account's mail or `export` for one that reads
-    /// messages, with the account; `None` for any other. For the audit log.
+    /// messages or contacts, with the account; `None` for any other. For the audit log.
     pub fn summary(&self) -> Option<(&'static str, &Address)> {
         let WireRequest { user, request, .. } = self.0.as_ref().ok()?;
         match request {
-            Request::Read(..) => Some(("export", user)),
+            Request::Read(..) | Request::Contacts(_) => Some(("export", user)),
             other => (!other.is_read_only()).then_some(("import", user)),
         }
     }

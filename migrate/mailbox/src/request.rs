@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use mailrook_kv::wire_format;
 use mailrook_store_api::shard::{
-    ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
+    ContactsPage, ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
 };
 use mailrook_types::{
     Address, Flags, Keyword, MailboxId, MailboxName, Rights, SpecialUse, Uid, UidSet, calls,
@@ -45,6 +45,7 @@ pub(crate) enum Request {
     Recreate(MailboxName, Vec<(Grantee, Rights)>),
     Identify(Address),
     Locate(BTreeMap<Address, String>),
+    Contacts(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -68,6 +69,7 @@ pub(crate) enum Response {
     Recreated(bool),
     Identity(Option<String>),
     Located(BTreeMap<Address, Option<Address>>),
+    Contacts(ContactsPage),
 }
 
 calls! {
@@ -136,6 +138,11 @@ calls! {
     pub(crate) fn locate(identities: BTreeMap<Address, String>) -> BTreeMap<Address, Option<Address>> {
         Request::Locate(identities);
         Response::Located(addresses) => addresses,
+    }
+
+    pub(crate) fn contacts(since: u64) -> ContactsPage {
+        Request::Contacts(since);
+        Response::Contacts(page) => page,
     }
 
     pub(crate) fn open(
@@ -232,6 +239,7 @@ impl Request {
                 | Self::Shares(_)
                 | Self::Identify(_)
                 | Self::Locate(_)
+                | Self::Contacts(_)
         )
     }
 }

@@ -52,7 +52,7 @@ fn public_folder_returns_with_its_shares_and_names_the_lost_ones() {
     for with in ["anyone", "bob@example.test", "cy@example.test", "team@example.test"] {
         share(with);
     }
-    let said = done(&format!(
+    done(&format!(
         "backup key {key}
          backup create --to {backup} --recipient {key}
          export {USER} --to maildir:{export}
@@ -61,7 +61,6 @@ fn public_folder_returns_with_its_shares_and_names_the_lost_ones() {
          account add cy@example.test --no-password
          alias add team@example.test di@other.test"
     ));
-    assert_says(&said, "the group team@example.test is not exported");
     let restore = format!("restore account {USER} --from {backup} --key {key}");
     let import = |user: &str| done(&format!("import {user} --from maildir:{export} --no-training"));
 
@@ -85,6 +84,7 @@ fn public_folder_returns_with_its_shares_and_names_the_lost_ones() {
     let said = import(USER);
     assert_says(&said, "Board with rob@example.test (lr).");
     assert_says(&said, "not shared with cy@example.test");
+    assert_says(&said, "the share with the group team@example.test");
     let expected =
         ["rob@example.test", "anyone"].map(|with| format!("Public Folders/Board:{with}"));
     assert_eq!(shares(node), expected);

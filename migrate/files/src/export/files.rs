@@ -6,7 +6,7 @@ use std::{
 };
 
 use mailrook_admin_cli::CliError;
-use mailrook_migrate_formats::{self as formats, Export, Message};
+use mailrook_migrate_formats::{self as formats, AccountData, Export, Message};
 use mailrook_migrate_mailbox::{AccountMail, Folder, FolderList, MailError, StoredUidl, Uidl};
 use mailrook_types::{Address, MailboxId, SpecialUse, Uid, UidSet};
 
@@ -28,6 +28,7 @@ pub(super) async fn export(
     address: &Address,
     account: &FolderList,
     selection: Option<&Selection>,
+    data: AccountData,
     to: &Files,
     report: &mut Report,
 ) -> Result<(), CliError> {
@@ -36,6 +37,7 @@ pub(super) async fn export(
     };
     let mut export = Export::create(to.format, &to.path).map_err(failed)?;
     export.accounts.owner = Some(address.clone());
+    export.data = data;
     for folder in &account.folders {
         let only = selection.and_then(|selection| selection.get(&folder.id));
         let result = export_folder(mail, folder, only, &mut export, report).await;
@@ -57,7 +59,7 @@ async fn export_folder(
         special_use: (folder.special_use).filter(|of| *of != SpecialUse::Scheduled),
         uid_validity: Some(folder.uid_validity),
         uid_next: Some(folder.uid_next),
-        acl: exported_acl(mail, folder, &mut export.accounts, report).await?,
+        acl: exported_acl(mail, folder, &mut export.accounts).await?,
     };
     let mut writer = export.add_folder(&folder.name, &metadata).map_err(failed)?;
     report.folder(&folder.name);

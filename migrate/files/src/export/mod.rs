@@ -1,5 +1,6 @@
 //! `mailrook export`: copies an account to files or to another IMAP server.
 
+mod account_data;
 mod files;
 mod imap;
 mod pages;
@@ -70,23 +71,23 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
         Destination::Imap(_) => "run the export again to add what is missing",
     };
     let mut report = Report::default();
-    let result = context.ask_all(|client| async {
+    let (destination, progress) = (&destination, &mut report);
+    let result = context.ask_all(|client| async move {
         let address = &arguments.address;
         let mail = match arguments.local_copy {
-            true => AccountMail::connect_to_local_copy(client, address.clone()),
-            false => AccountMail::connect(client, address.clone()),
+            true => AccountMail::connect_to_local_copy(client.clone(), address.clone()),
+            false => AccountMail::connect(client.clone(), address.clone()),
         };
         let account = mail.folders().await.map_err(|error| fatal(address, error))?;
-        match &destination {
+        match destination {
             Destination::Files(to) => {
-                files::export(&mail, address, &account, None, to, &mut report).await?
+                let data = account_data::read(&client, &mail, address, &account, progress).await;
+                files::export(&mail, address, &account, None, data, to, progress).await?
             }
-            Destination::Imap(to) => {
-                imap::export(&mail, arguments, &account, to, &mut report).await?
-            }
+            Destination::Imap(to) => imap::export(&mail, arguments, &account, to, progress).await?,
         }
         let after = mail.folders().await.map_err(|error| fatal(address, error))?;
-        warn_of_new_mail(&account, &after, &mut report);
+        warn_of_new_mail(&account, &after, progress);
         Ok(())
     });
     report.finish(&context.output, result, "exported", remedy)

@@ -9,7 +9,7 @@ use mailrook_admin_cli::{
     message::{SearchArguments, by_mailbox, check_complete, find},
     table,
 };
-use mailrook_migrate_formats::{Problem, create_empty_directory};
+use mailrook_migrate_formats::{AccountData, Problem, create_empty_directory};
 use mailrook_migrate_mailbox::{AccountMail, FolderList};
 use mailrook_types::{Address, UidSet, percent_encode};
 use serde::Serialize;
@@ -102,7 +102,16 @@ fn export_account<'a>(
         let list = mail.folders().await;
         let mut list = list.map_err(|error| fatal(account, error))?;
         let selection = select(&mut list, results);
-        files::export(&mail, account, &list, Some(&selection), &to, &mut report).await
+        files::export(
+            &mail,
+            account,
+            &list,
+            Some(&selection),
+            AccountData::default(),
+            &to,
+            &mut report,
+        )
+        .await
     });
     let (exported, mut failures) = report.into_totals();
     let found = results.iter().map(|(_, uids)| uids.len()).sum();

@@ -7,14 +7,12 @@ use mailrook_types::Rights;
 
 use crate::report::Report;
 
-/// Returns the ACL to write, records the identities of its users, and warns of its groups.
+/// Returns the ACL to write, and records the identities of its users.
 pub(super) async fn exported_acl(
     mail: &AccountMail,
     folder: &Folder,
     accounts: &mut ExportedAccounts,
-    report: &mut Report,
 ) -> Result<Vec<AclEntry>, MailError> {
-    warn_of_groups(mail, folder, report).await?;
     let mut entries = Vec::new();
     for (grantee, rights) in mail.acl(folder).await? {
         if let Grantee::User(user) = &grantee {

@@ -3,6 +3,7 @@
 //! The store recognises a message by its UID and content, or by its origin, so a repeated run adds
 //! only what is missing and keeps no state of its own.
 
+mod account_data;
 mod batches;
 mod dry_run;
 mod folder;
@@ -122,6 +123,9 @@ async fn import(
         // If the source records no subscriptions, subscribe to every folder.
         let result = FolderImport::run(&mut import, folder, target, subscriptions.is_none()).await;
         import.report.isolate(&name, result)?;
+    }
+    if arguments.into.is_none() {
+        import.import_account_data(source.data).await;
     }
     if !arguments.dry_run && !arguments.no_training {
         import.train_filter().await;

@@ -10,7 +10,8 @@
 use std::path::{Path, PathBuf};
 
 use crate::{
-    Format, Levels, Problem, Source, files, maildir::parse_subscriptions, manifest::Manifest,
+    AccountData, Format, Levels, Problem, Source, files, maildir::parse_subscriptions,
+    manifest::Manifest,
 };
 
 /// File name suffixes of indexes, settings and locks that mail clients keep beside mbox files.
@@ -95,7 +96,9 @@ pub fn folder_path<'a>(levels: impl Iterator<Item = &'a str>) -> String {
         let level = level.replace('%', "%25").replace('/', "%2F").replace(".mbox", "%2Embox");
         files::shorten(match level.strip_prefix('.') {
             Some(rest) => format!("%2E{rest}"),
-            None if level == Manifest::FILE => level.replace('.', "%2E"),
+            None if level == Manifest::FILE || level == AccountData::FILE => {
+                level.replace('.', "%2E")
+            }
             None => level,
         })
     };

@@ -4,7 +4,7 @@ use mailrook_types::{MailboxName, SpecialUse, SystemFlags, Timestamp, Uid, UidVa
 use proptest::{collection, option, prelude::*, sample};
 
 use super::*;
-use crate::{AclEntry, Export};
+use crate::{AccountData, AclEntry, Export, ExportedContact, ExportedScript};
 
 type Account = BTreeMap<MailboxName, (Folder, Vec<Message>)>;
 
@@ -183,5 +183,26 @@ fn an_interrupted_or_truncated_export_is_reported() {
         assert!(source.problems.is_empty());
         let found = Found::collect(source.folders[0].open().unwrap());
         assert!(found.failures[0].reason.contains("only 0 of the 1"));
+    }
+}
+
+#[test]
+fn export_keeps_scripts_and_contacts() {
+    let data = AccountData {
+        scripts: vec![ExportedScript { name: "a".into(), active: true, text: "keep;\r\n".into() }],
+        contacts: vec![ExportedContact { key: u64::MAX, card: "{}".into() }],
+        group_shares: Vec::new(),
+    };
+    for format in [Format::Maildir, Format::Mbox] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut export = Export::create(format, directory.path()).unwrap();
+        for name in ["INBOX", "mailrook-account.json/a"] {
+            let name = MailboxName::parse(name).unwrap();
+            export.add_folder(&name, &Folder::default()).unwrap().finish().unwrap();
+        }
+        export.data = data.clone();
+        export.write_manifest(Vec::new()).unwrap();
+        let source = Source::open(format, directory.path()).unwrap();
+        assert_eq!((source.folders.len(), &source.data), (2, &data));
     }
 }

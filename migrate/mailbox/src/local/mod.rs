@@ -74,6 +74,7 @@ impl LocalAccount {
             }
             Request::Identify(user) => return self.identify(&user).await.map(Response::Identity),
             Request::Locate(users) => return self.locate(users).await.map(Response::Located),
+            Request::Contacts(since) => return self.contacts(since).await.map(Response::Contacts),
             Request::SetAcl(id, entries) => {
                 return self.set_acl(id, entries).await.map(Response::SkippedGrantees);
             }

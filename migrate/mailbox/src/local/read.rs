@@ -6,8 +6,8 @@ use mailrook_store_api::{
     BODY_READ_MAX, MailstoreCalls, StoreError,
     meta::PolicySubject,
     shard::{
-        MailboxInfo, MessageDetail, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
-        adoption_query,
+        ContactsPage, ContactsQuery, MailboxInfo, MessageDetail, MessageIndexEntry, MessageOrigin,
+        MigrationFence, StoredUidl, adoption_query, limits::CARD_CHANGES_MAX,
     },
 };
 use mailrook_types::{MailboxId, Uid, UidSet};
@@ -38,6 +38,11 @@ impl LocalAccount {
         let subscriptions = Box::pin(self.subscriptions().resolve(&list, None)).await?;
         let folder = |info: MailboxInfo| Folder::new(info.name, info.special_use, &info.status);
         Ok(FolderList { folders: list.mailboxes.into_iter().map(folder).collect(), subscriptions })
+    }
+
+    pub(super) async fn contacts(&self, since: u64) -> Result<ContactsPage, MailError> {
+        let query = ContactsQuery::Changes { since, limit: CARD_CHANGES_MAX, with_content: true };
+        self.store().contacts(self.id, query).await?.ok_or(MailError::NoSuchAccount)
     }
 
     pub(super) async fn layout(&self) -> Result<Option<NamespaceLayout>, MailError> {
