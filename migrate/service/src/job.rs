@@ -80,7 +80,10 @@ pub(crate) struct Job {
     /// The migration record, as of this job's last write.
     pub record: Migration,
     engine: Option<(Box<dyn AccountEngine>, ProgressHandle)>,
-    retry_after: Option<Duration>,
+    /// Delay before the next job, if it differs from the usual one.
+    pub retry_after: Option<Duration>,
+    /// Lost messages that were retained before a step that may remove any number.
+    lost_before: u64,
 }
 
 /// Runs one job. `token` is the fencing token of this process's previous job for the account.
@@ -121,7 +124,14 @@ impl Job {
         let Some(record) = record.filter(|record| !record.has_ended()) else {
             return Ok(None);
         };
-        let mut job = Job { service, account: *account, record, engine: None, retry_after: None };
+        let mut job = Job {
+            service,
+            account: *account,
+            record,
+            engine: None,
+            retry_after: None,
+            lost_before: 0,
+        };
         // Routine passes keep their token: a new one would invalidate the directory's caches.
         let is_current = own_token == Some(job.account.home_epoch)
             && own_token == Some(job.record.token)
@@ -313,6 +323,9 @@ impl Job {
         let source =
             Source::find(&*service.directory, &record.home, &record.user, password).await?;
         let exceptions = service.table.exceptions(record.account).await?;
+        if exceptions.accepts_removal {
+            self.lost_before = service.engine.count_retained(record.account).await?.lost;
+        }
         let progress = ProgressHandle::default();
         let options = SyncOptions {
             fencing_token: self.account.home_epoch,
@@ -383,8 +396,9 @@ impl Job {
         if report.exceptions.accepts_removal {
             // The consent covers one pass, so that the next loss is noticed too.
             let retained = self.service.engine.count_retained(self.record.account).await?;
+            let before = std::mem::replace(&mut self.lost_before, retained.lost);
             let spend = move |mut exceptions: Exceptions| {
-                exceptions.limit_removal(retained.lost);
+                exceptions.limit_removal(retained.lost.saturating_sub(before));
                 Ok::<_, StoreError>(exceptions)
             };
             self.service.table.update_exceptions(self.record.account, spend).await?;
@@ -398,6 +412,9 @@ impl Job {
         if report.is_complete() && step.is_mirroring() {
             // The total includes messages that were expunged before they were copied.
             counts.messages_total = counts.messages;
+        }
+        if self.record.phase == Phase::RolledBack {
+            (counts.messages, counts.messages_total) = (report.messages, report.messages);
         }
         let has_findings = self.store_findings(report).await?;
         let now = self.service.now();

@@ -37,6 +37,13 @@ pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of interruptions after which a switch is aborted. Each attempt disconnects the user.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
 
+/// Number of attempts at a cutover that fails temporarily. They are few, so that no account moves
+/// long after the administrator asked for it.
+const CUTOVER_ATTEMPTS: u32 = 3;
+
+/// Delay between those attempts.
+const CUTOVER_RETRY_DELAY: Duration = Duration::from_secs(5);
+
 impl Job {
     pub async fn cut_over(
         &mut self,
@@ -50,7 +57,9 @@ impl Job {
         let account = self.account.id;
         let checked = self.service.table.sharing(account).await?;
         if let Some(why) = self.prepare(Step::Verify, force).await? {
-            return self.abort("cutover", &why).await;
+            // A group that waits for this verification would take a pending request for its success.
+            let may_pass = self.record.error.is_some() && (force || *group == GroupCheck::Passed);
+            return self.retry_or_abort(&why, may_pass).await;
         }
         if !force && let Some(why) = self.service.new_separation(account, &checked).await? {
             return self.abort("cutover", &why).await;
@@ -59,11 +68,18 @@ impl Job {
             // The request stays. Waiting in the job would deadlock a group larger than the job limit.
             return self.save(|record| record.attempts = record.attempts.saturating_sub(1)).await;
         }
+        if !force && let Some(node) = self.service.sessions.unreachable_node(&self.account).await {
+            let why = format!(
+                "node {node} is unreachable, and may still proxy changes to the back end; if it is \
+                 switched off, pass --force"
+            );
+            return self.retry_or_abort(&why, true).await;
+        }
         let at = self.service.now();
         let until = at.saturating_add(period);
         let phase = Phase::CutOver { at, until };
         match self.switch(phase, force).await? {
-            Some(why) => self.abort("cutover", &why).await,
+            Some(why) => self.retry_or_abort(&why, force || self.record.failed == 0).await,
             None => self.complete(None).await,
         }
     }
@@ -121,8 +137,8 @@ impl Job {
         };
         let objection = objection(&outcome, force);
         if objection.is_none() {
-            // Commit the failure count too: it keeps a new migration from deleting mail that a
-            // forced rollback did not copy back.
+            // Commit the failure count too: it keeps up the warning about mail that a forced
+            // rollback did not copy back.
             let failed = outcome.as_ref().map_or(0, |report| report.failed);
             self.save(|record| (record.phase, record.failed) = (phase, failed)).await?;
         }
@@ -136,6 +152,10 @@ impl Job {
             && let Ok(report) = &mut outcome
         {
             self.note_separation(report).await?;
+            if phase == Phase::RolledBack {
+                // The notes on shares describe the cutover.
+                report.shares = Some(Vec::new());
+            }
         }
         if outcome.is_ok() {
             self.store_outcome(step, &outcome).await?;
@@ -174,6 +194,17 @@ impl Job {
             return Ok(Err(why));
         }
         self.run_step(step).await
+    }
+
+    /// Leaves a cutover pending for another attempt if its failure may pass, or else aborts it.
+    async fn retry_or_abort(&mut self, why: &str, may_pass: bool) -> Result<(), JobError> {
+        // A refusal or a throttle has asked for a longer delay.
+        if !may_pass || self.retry_after.is_some() || self.record.attempts >= CUTOVER_ATTEMPTS {
+            return self.abort("cutover", why).await;
+        }
+        info!(user = %self.record.user, why, "retrying a cutover");
+        self.retry_after = Some(CUTOVER_RETRY_DELAY);
+        Ok(())
     }
 
     async fn abort(&mut self, what: &str, why: &str) -> Result<(), JobError> {

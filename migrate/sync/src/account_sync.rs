@@ -117,8 +117,8 @@ impl AccountSync {
     }
 
     /// Makes the local account a mirror of the old one, including ACLs, scripts and UIDLs. A later
-    /// pass reads only the folders that have changed. The first pass is refused if the local
-    /// account already has mail, which the mirror would remove.
+    /// pass reads only the folders that have changed. Mail that only the local account has moves
+    /// below [`RETAINED`](crate::RETAINED), and is never purged.
     pub async fn sync(&mut self) -> Result<SyncReport, SyncError> {
         let mut pass = self.worker.begin(Purpose::Mirror, Pace::Limited).await?;
         pass.mirror(Depth::Changes, &mut self.gmail).await?;
@@ -219,6 +219,8 @@ impl Worker {
             report: SyncReport::with_exceptions(&self.options.exceptions),
             failed_diversion: None,
             diversions: Vec::new(),
+            account_digests: None,
+            has_retained: false,
         })
     }
 }

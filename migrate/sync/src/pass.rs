@@ -20,6 +20,7 @@ use crate::{
     plan::{folder_item, readable},
     remote::Remote,
     retention::is_retained,
+    rollback_rescue::Digests,
 };
 
 /// Operation for which a worker claims the local account.
@@ -76,7 +77,11 @@ impl Claim {
             }
             _ => Stage::Live,
         };
-        if purpose == Purpose::Mirror && !fence.is_some_and(|fence| fence.is_exclusive) {
+        // Mail in a folder without a link is retained for good.
+        if purpose == Purpose::Mirror
+            && !checkpoint.links.is_empty()
+            && !fence.is_some_and(|fence| fence.is_exclusive)
+        {
             require_only_copies(&reader, &checkpoint).await?;
         }
         let mut wanted = MigrationFence {
@@ -128,6 +133,10 @@ pub(crate) struct Pass<'a> {
     pub failed_diversion: Option<String>,
     /// Notes about the stragglers that went to a private folder.
     pub diversions: Vec<Finding>,
+    /// Digests of the account's mail, once a folder has had to be matched by content.
+    pub account_digests: Option<Digests>,
+    /// True once messages have been moved to the retained mail.
+    pub has_retained: bool,
 }
 
 impl Pass<'_> {

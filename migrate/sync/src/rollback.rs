@@ -56,10 +56,7 @@ impl Pass<'_> {
         let mut notes = std::mem::take(&mut self.report.notes);
         notes.retain(|note| self.diversions.contains(note));
         self.report = SyncReport { notes, ..SyncReport::default() };
-        // A resumed rollback must not take its own expunges for a loss.
-        for marks in self.checkpoint.links.iter_mut().filter_map(|link| link.marks.as_mut()) {
-            marks.messages = 0;
-        }
+        self.lower_baselines(&plan).await?;
         self.return_folders(&plan).await?;
 
         let folders = self.mail.folders().await?.folders;
@@ -122,11 +119,30 @@ impl Pass<'_> {
                 self.settle(item, result)?;
             }
         }
+        self.report.messages = live.iter().map(|(_, folder)| folder.messages).sum();
         let result = self.return_subscriptions(&plan).await;
         self.settle(SyncItem::Subscriptions, result)?;
         self.return_acls(&cleaned).await?;
         let result = self.return_scripts(&plan).await;
         self.settle(SyncItem::Sieve, result).map(drop)
+    }
+
+    /// Lowers each folder's count for the removal guard to the messages that will stay on the old
+    /// server, so that a resumed rollback does not take its own expunges for a loss.
+    async fn lower_baselines(&mut self, plan: &Plan) -> Result<(), SyncError> {
+        let folders = self.mail.folders().await?.folders;
+        for link in &mut self.checkpoint.links {
+            let staying = match folders.iter().find(|folder| Some(folder.id) == link.mailbox) {
+                Some(folder) if !is_virtual(plan, link) => {
+                    shared_uids(link, &self.mail.uids(folder).await?).len()
+                }
+                _ => 0,
+            };
+            if let Some(marks) = &mut link.marks {
+                marks.messages = marks.messages.min(u32::try_from(staying).unwrap_or(u32::MAX));
+            }
+        }
+        Ok(())
     }
 
     pub fn item(&self, at: usize) -> SyncItem {

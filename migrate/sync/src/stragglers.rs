@@ -19,7 +19,10 @@ use crate::{
     pass::{Pass, Writer},
     plan::{Plan, PlannedFolder, folder_item},
     remote::{Access, Listing, imap},
+    retention::is_retained,
     rollback::fingerprint,
+    rollback_rescue::Digests,
+    rollback_views::is_view,
     uid_ranges::{WINDOW, below, take_first},
 };
 
@@ -121,7 +124,7 @@ impl Pass<'_> {
             link.accounted = link.accounted.union(&filed);
         }
         if !new.is_empty() {
-            self.add_stragglers(at, new, may_divert).await?;
+            self.add_stragglers(plan, at, new, may_divert).await?;
         }
         let link = &mut self.checkpoint.links[at];
         if listing.uids.difference(&link.accounted).is_empty() {
@@ -149,6 +152,7 @@ impl Pass<'_> {
 
     async fn add_stragglers(
         &mut self,
+        plan: &Plan,
         at: usize,
         uids: UidSet,
         may_divert: bool,
@@ -162,15 +166,18 @@ impl Pass<'_> {
         let folder = folder.or_else(|| folders.iter().find(|folder| folder.name.is_inbox()));
         let folder = folder.ok_or_else(|| Fault::Item("the account has no INBOX".to_owned()))?;
         let (source, validity) = (link.source.clone(), link.validity.get().to_be_bytes());
-        let is_renumbered = link.is_renumbered;
+        let (is_renumbered, is_view) = (link.is_renumbered, is_view(plan, link));
         let mut diversion = match may_divert {
             true => Box::pin(self.diversion(&source, folder, &folders)).await?,
             false => None,
         };
-        let mut present = HashSet::new();
+        let mut present = match is_renumbered {
+            true => Box::pin(self.mail_in_other_folders(at, &folders)).await?,
+            false => Digests::new(),
+        };
         for known in &folders {
             let is_late = matches!(&diversion, Some((name, _)) if *name == known.name);
-            if is_renumbered && (is_late || known.id == folder.id) {
+            if is_view || is_renumbered && (is_late || known.id == folder.id) {
                 present.extend(self.body_digests(known, Uid::MIN).await?.into_values());
             }
         }
@@ -211,6 +218,25 @@ impl Pass<'_> {
         };
         let (downloaded, written) = tokio::join!(downloading, writing);
         written.and(downloaded)
+    }
+
+    /// Returns the account's mail, if the user may have moved the link's messages since they were
+    /// copied: the link dates from the cutover, or a restore has lost all such links.
+    async fn mail_in_other_folders(
+        &mut self,
+        at: usize,
+        folders: &[Folder],
+    ) -> Result<Digests, Fault> {
+        let links = &self.checkpoint.links;
+        if links[at].marks.is_none() && links.iter().any(|link| link.marks.is_some()) {
+            return Ok(Digests::new());
+        }
+        if self.account_digests.is_none() {
+            // Retained mail is purged when the migration ends.
+            let lasting = Vec::from_iter(folders.iter().filter(|it| !is_retained(&it.name)));
+            self.account_digests = Some(self.digests_in(&lasting).await?);
+        }
+        Ok(self.account_digests.clone().unwrap_or_default())
     }
 
     /// Returns a private folder and a note about it, if `folder` would expose the mail of `source`.

@@ -16,6 +16,7 @@ use mailrook_store_api::{
     meta::{AccountHome, BackendSecret, ExternalHome, meta_command},
 };
 use mailrook_types::{AccountId, Address, Timestamp};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -106,6 +107,29 @@ async fn failed_cutover_returns_the_account_to_its_back_end() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn rollback_replaces_the_counts_and_shares_of_the_cutover() {
+    let (world, _node) = following().await;
+    world.change(CUTOVER).await;
+    world.log_out();
+    let table = &world.admin.table;
+    let outdate = |record: Option<Migration>| {
+        let mut record = record.unwrap();
+        (record.has_findings, record.progress.messages_total) = (true, 99_999);
+        Ok::<_, mailrook_store_api::StoreError>(record)
+    };
+    let account = table.all().await.unwrap()[0].account;
+    let record = table.update(account, outdate).await.unwrap();
+    let notes = vec!["ACL of \"Team\": shared with bob@example.org (lr)".to_owned()];
+    let findings = Findings { failures: Vec::new(), notes };
+    table.put_findings(&record, &findings).await.unwrap();
+
+    let info = world.change(ROLLBACK).await;
+    let messages = world.mail.lock().here.len() as u64;
+    assert_eq!((info.messages, info.messages_total), (messages, messages));
+    assert!(info.notes.is_empty(), "{:?}", info.notes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_rollback_leaves_the_account_here() {
     for trouble in [Trouble::Down, Trouble::BadMessage] {
         let (world, _node) = following().await;
@@ -130,24 +154,69 @@ async fn force_accepts_failed_items_but_no_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn start_after_an_incomplete_rollback_needs_force() {
-    let (world, _node) = following().await;
-    let forced = MigrationAction::Rollback { force: true };
-    world.change(CUTOVER).await;
-    assert_eq!(world.change(forced).await.failed, 0);
-    assert_eq!(world.start().await.error, None);
+async fn cutover_is_retried_after_a_temporary_failure() {
+    for step in [Step::Verify, Step::FinalDelta] {
+        let (world, _node) = following().await;
+        world.mail.lock().trouble = Some((step, Trouble::Down));
+        world.request(CUTOVER).await;
+        sleep(Duration::from_secs(2)).await;
+        world.assert_intact(&at_backend(), "between attempts").await;
+        world.mail.lock().trouble = None;
+        assert_eq!(world.settled().await.state, MigrationState::CutOver);
+    }
+}
 
-    world.settled().await;
-    world.change(CUTOVER).await;
-    world.mail.lock().trouble = Some((Step::SyncBack, Trouble::BadMessage));
-    let info = world.change(forced).await;
-    assert_eq!((info.state, info.failed), (MigrationState::RolledBack, 1));
-    let refusal = world.start().await.error.unwrap();
-    assert!(refusal.contains("may exist only in this cluster"), "{refusal}");
+#[tokio::test(start_paused = true)]
+async fn unreachable_node_stops_only_an_unforced_cutover() {
+    let (world, _node) = following().await;
+    world.mail.lock().unreachable_node = Some("mail3".to_owned());
+    let info = world.change(CUTOVER).await;
+    assert!(info.aborted.unwrap().contains("mail3 is unreachable"));
+    assert_eq!(info.pause_ms, None);
+    let forced = MigrationAction::Cutover { rollback_seconds: 60, force: true };
+    assert_eq!(world.change(forced).await.state, MigrationState::CutOver);
+    assert_eq!(world.change(ROLLBACK).await.state, MigrationState::RolledBack);
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_after_an_incomplete_rollback_needs_no_force() {
+    let (world, _node) = with_leftovers().await;
     assert_eq!(world.info().await.failures, ["UID 7 in \"INBOX\": no body"]);
-    let start = world.request_start(&world.user, Some(PASSWORD), true);
-    assert_eq!(start.await.error, None);
+    assert_eq!(world.start().await.error, None);
     assert_eq!(world.settled().await.state, MigrationState::Following);
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_in_any_order_and_twice_keep_all_mail() {
+    // `None` is `start`.
+    let commands =
+        [None, Some(CUTOVER), Some(ROLLBACK), Some(MigrationAction::Cancel), Some(FINISH)];
+    for seed in 0..40 {
+        let (world, mut rng) = (World::new().await, StdRng::seed_from_u64(seed));
+        let node = world.start_node("first");
+        for _ in 0..12 {
+            let command = commands[rng.random_range(0..commands.len())];
+            for _ in 0..2 {
+                match command {
+                    Some(action) => world.request(action).await,
+                    None => world.start().await,
+                };
+                // The next command may find this one still running.
+                sleep(Duration::from_millis(rng.random_range(0..500))).await;
+            }
+        }
+        // The first `start` is refused while another command is running.
+        world.start().await;
+        world.settled().await;
+        world.start().await;
+        let is_here = matches!(
+            world.settled().await.state,
+            MigrationState::CutOver | MigrationState::Finished
+        );
+        let home = if is_here { AccountHome::Here } else { at_backend() };
+        world.assert_intact(&home, &format!("seed {seed}")).await;
+        node.kill();
+    }
 }
 
 /// Returns a world in which a forced rollback has left one item.

@@ -55,6 +55,9 @@ pub struct Mail {
     pub has_checkpoint: bool,
     pub is_purged: bool,
     pub retained: RetainedMail,
+    /// Number of messages that the next step retains.
+    pub removals: u64,
+    pub unreachable_node: Option<String>,
     pub trainings: u32,
     /// Writes of the user to a fenced shard.
     pub refused_writes: u32,
@@ -181,23 +184,13 @@ impl World {
     }
 
     pub async fn start_of(&self, user: &Address, password: Option<&str>) -> MigrationOutcome {
-        self.request_start(user, password, false).await
-    }
-
-    pub async fn request_start(
-        &self,
-        user: &Address,
-        password: Option<&str>,
-        force: bool,
-    ) -> MigrationOutcome {
         let account = MigrationAccount {
             user: user.clone(),
             login: None,
             password: password.map(|password| Secret::new(password.to_owned())),
             exceptions: MigrationExceptions::default(),
         };
-        self.ask(AdminRequest::MigrationStart { accounts: vec![account], dry_run: false, force })
-            .await
+        self.ask(AdminRequest::migration_start(vec![account], false, false).request).await
     }
 
     pub async fn request(&self, action: MigrationAction) -> MigrationOutcome {
@@ -437,6 +430,10 @@ impl SessionCloser for Node {
         assert!(matches!(account.home, AccountHome::Switching(_)));
         async move { self.point().await.map_err(|error| error.to_string()) }.boxed()
     }
+
+    fn unreachable_node<'a>(&'a self, _: &'a AccountRecord) -> BoxFuture<'a, Option<String>> {
+        std::future::ready(self.mail.lock().unreachable_node.clone()).boxed()
+    }
 }
 
 impl Engine for Node {
@@ -546,8 +543,12 @@ impl Connection {
                 mail.old = mail.here.clone();
             }
             mail.copied = mail.old.clone();
+            mail.retained.lost += std::mem::take(&mut mail.removals);
         };
         node.write(async { node.fenced(options.fencing_token, apply) }).await?;
+        if step == Step::SyncBack {
+            report.messages = node.mail.lock().here.len() as u64;
+        }
         Ok(report)
     }
 }

@@ -15,7 +15,10 @@ use mailrook_types::SpecialUse;
 use tokio::time::Instant;
 
 use super::rig::*;
-use crate::{AccountSync, Connecting, OldServer, OldServerEndpoints, SyncError, SyncItem};
+use crate::{
+    AccountSync, Connecting, OldServer, OldServerEndpoints, SyncError, SyncItem,
+    checkpoint::CheckpointEntry,
+};
 
 pub(super) async fn rig(server: &MockServer) -> Rig {
     Rig::with(OldServerEndpoints {
@@ -303,4 +306,31 @@ async fn last_delta_of_500_folders_without_condstore_takes_few_round_trips() {
     // At 100 ms each, they use less than half of the cutover's 20 seconds.
     let round_trips = *rig.control.round_trips.lock();
     assert!(round_trips < 100, "{round_trips}");
+}
+
+#[tokio::test]
+async fn restore_that_loses_the_links_duplicates_no_moved_mail() {
+    let server = MockServer::microsoft365().await;
+    server.account(USER, |account| account.create_folder("Work"));
+    for (folder, n) in [("INBOX", 1), ("INBOX", 2), ("Work", 3)] {
+        add(&server, &[folder], n);
+    }
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let (mailbox, to) = (rig.folder("INBOX").await.id, MailboxRef::Name(name("Work")));
+    let moving = AccountOperation::Copy { mailbox, uids: uids(&[1]), to, remove_originals: true };
+    rig.execute(moving).await.unwrap();
+    // The rebuild of a shard loses a message, and the links.
+    rig.execute(AccountOperation::Remove { mailbox, uids: uids(&[2]) }).await.unwrap();
+    let tables = Arc::clone(&rig.stores.tables);
+    let (mut entry, mut checkpoint) = CheckpointEntry::load(&*tables, rig.account).await.unwrap();
+    checkpoint.links.clear();
+    entry.save(&*tables, &checkpoint).await.unwrap();
+
+    complete(rig.worker().sync_back().await);
+    let bodies = |folder: &str| server.account(USER, |account| account.contents(folder).len());
+    assert_eq!((bodies("INBOX"), bodies("Work")), (1, 2));
 }
