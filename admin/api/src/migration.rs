@@ -168,7 +168,7 @@ pub struct MigrationInfo {
     pub pause_ms: Option<u64>,
     /// Error that ended the last pass. The pass is retried.
     pub error: Option<String>,
-    /// Reason why the last cutover or rollback was aborted. It is not retried.
+    /// Reason why the last cutover or rollback was aborted.
     pub aborted: Option<String>,
     /// Number of items that the last pass could not copy.
     pub failed: u64,

@@ -97,14 +97,14 @@ impl MigrationHost for MigrationService {
 impl MigrationService {
     async fn handle_request(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
         let (outcomes, dry_run) = match request {
-            AdminRequest::MigrationStart { accounts, dry_run, force } => {
+            AdminRequest::MigrationStart { accounts, dry_run, .. } => {
                 let limit = match dry_run {
                     true => MIGRATION_PREVIEW_MAX,
                     false => MIGRATION_BATCH_MAX,
                 };
                 check_batch(accounts.len(), limit)?;
                 let start = |account: MigrationAccount| async move {
-                    let result = self.start(&account, dry_run, force).await;
+                    let result = self.start(&account, dry_run).await;
                     outcome(account.user, result)
                 };
                 let outcomes = stream::iter(accounts).map(start).buffered(CONCURRENCY);
@@ -241,18 +241,9 @@ impl MigrationService {
         &self,
         wanted: &MigrationAccount,
         dry_run: bool,
-        force: bool,
     ) -> Result<Option<MigrationPreview>, Refusal> {
         let account = self.account(&wanted.user).await?;
         let known = self.table.get(account.id).await?;
-        if !force && !account.home.is_here() && known.as_ref().is_some_and(Migration::has_leftovers)
-        {
-            return refused(
-                "a forced rollback left items that may exist only in this cluster, and a new \
-                 migration would delete them; see `mailrook migrate status`, save them, then pass \
-                 --force",
-            );
-        }
         let known = known.filter(|record| !record.has_ended());
         let mut home = match (&known, &account.home) {
             (Some(record), _) if record.is_changing() => return busy(record),
@@ -397,7 +388,7 @@ impl MigrationService {
                 MigrationAction::Finish { force }
                     if record.has_ended() && record.has_leftovers() =>
                 {
-                    // A command for a whole domain must not let `start` delete unsaved mail.
+                    // A command for a whole domain must not dismiss the warning about unsaved mail.
                     if !force || is_batch {
                         return Err(Refusal::Skipped(
                             "a forced rollback left items that may exist only in this cluster; \

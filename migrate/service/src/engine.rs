@@ -113,7 +113,7 @@ pub(crate) trait Engine: Send + Sync + 'static {
     /// Trains the spam filter on the copied mail. Returns the number of messages trained.
     fn train_filter(&self, account: AccountId) -> StoreFuture<'_, usize>;
 
-    /// Deletes the account's checkpoint.
+    /// Deletes the account's checkpoint, and withdraws the quota that it no longer needs.
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>>;
 }
 
@@ -227,7 +227,11 @@ impl Engine for SyncEngine {
     }
 
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
-        mailrook_migrate_sync::forget(&*self.stores.tables, account).boxed()
+        async move {
+            mailrook_migrate_sync::settle_allowance(&self.stores, account).await?;
+            mailrook_migrate_sync::forget(&*self.stores.tables, account).await
+        }
+        .boxed()
     }
 }
 

@@ -17,6 +17,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) trait SessionCloser: Send + Sync + 'static {
     /// Returns when no session of the switching account can change its mail any more.
     fn close<'a>(&'a self, account: &'a AccountRecord) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Names a node that cannot be asked for the account's sessions, if there is one.
+    fn unreachable_node<'a>(&'a self, account: &'a AccountRecord) -> BoxFuture<'a, Option<String>>;
 }
 
 /// Asks every node directly, which is faster than the revocation log, and confirms the result.
@@ -29,13 +32,11 @@ impl ClusterSessionCloser {
         let reason = SessionEndMessage::parse("the mailbox is moving; please log in again");
         let whom = SessionTarget::User(user.clone());
         self.0.end(whom, id, reason.unwrap_or_default()).await?;
-        let filter =
-            SessionFilter { user: Some(user.clone()), account: id, ..SessionFilter::default() };
         loop {
-            let page = self.0.list(filter.clone(), None, None).await?;
+            let page = self.0.list(sessions_of(account), None, None).await?;
             if page.sessions.is_empty() {
-                // A dead node must not block the switch. A node that is only partitioned from this
-                // one ends the sessions when it reads the revocation log.
+                // A dead node must not block a rollback or a forced cutover. One that is only partitioned from this
+                // node ends the sessions when it reads the revocation log.
                 if !page.unreached.is_empty() {
                     sleep_until(revoked).await;
                 }
@@ -51,4 +52,18 @@ impl SessionCloser for ClusterSessionCloser {
         let describe = |error| format!("cannot end the account's sessions: {error}");
         async move { self.close_all(account).await.map_err(describe) }.boxed()
     }
+
+    fn unreachable_node<'a>(&'a self, account: &'a AccountRecord) -> BoxFuture<'a, Option<String>> {
+        async move {
+            // A failure to list the sessions also fails `close`.
+            let page = self.0.list(sessions_of(account), None, None).await.ok()?;
+            page.unreached.into_iter().next().map(|unreached| unreached.node)
+        }
+        .boxed()
+    }
+}
+
+fn sessions_of(account: &AccountRecord) -> SessionFilter {
+    let user = Some(account.address.clone());
+    SessionFilter { user, account: Some(account.id), ..SessionFilter::default() }
 }

@@ -65,8 +65,9 @@ impl Exceptions {
         Ok(())
     }
 
-    /// Narrows the consent to any removal to the `lost` messages that have been retained so far.
+    /// Narrows the consent to any removal to the `lost` messages that its pass has retained.
     pub fn limit_removal(&mut self, lost: u64) {
+        let lost = self.accepted_loss().saturating_add(lost);
         self.accepts_removal = false;
         self.accepted.retain(|item| !item.starts_with(LOSS));
         self.accepted.insert(format!("{LOSS}{lost}"));
@@ -122,7 +123,7 @@ mod tests {
         assert!(stored.is_accepted(&SyncItem::Message { folder: "INBOX".to_owned(), uid: 7 }));
 
         let mut written = stored.clone();
-        written.limit_removal(12);
+        written.limit_removal(0);
         assert_eq!(written, stored);
     }
 }

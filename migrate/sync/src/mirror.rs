@@ -66,6 +66,7 @@ impl Pass<'_> {
             }
         }
         self.mirror_settings(&plan).await?;
+        self.exempt_retained().await?;
         if self.report.shares_with_anyone {
             let reason = "folders are shared with `anyone`; after the cutover, users who remain at \
                           the back end see stale copies";
@@ -114,7 +115,8 @@ impl Pass<'_> {
         };
         for (planned, status) in plan.folders.iter().zip(statuses) {
             let (link, folder) = (known.get(&planned.source).cloned(), local.get(&planned.name));
-            if folder.is_some_and(|folder| unchanged.contains(&folder.id)) {
+            let is_stale = planned.is_view() && self.may_lack_originals(plan);
+            if !is_stale && folder.is_some_and(|folder| unchanged.contains(&folder.id)) {
                 continue;
             }
             let result =
@@ -183,7 +185,7 @@ impl Pass<'_> {
         let (mut total, mut done) = (0, 0);
         for (planned, status) in plan.folders.iter().zip(statuses) {
             let here = local.get(&planned.name).map_or(0, |folder| folder.messages);
-            let there = status.and_then(|status| status.messages).filter(|_| !planned.is_all_mail);
+            let there = status.and_then(|status| status.messages).filter(|_| !planned.is_virtual);
             total += there.map_or(here, u64::from);
             done += here;
         }
@@ -330,7 +332,7 @@ fn difference(
         return Some("its UIDVALIDITY differs between the two sides".to_owned());
     }
     let (here, there) = (folder.messages, status.messages.map_or(0, u64::from));
-    if is_stable && here + accepted != there && !planned.is_all_mail {
+    if is_stable && here + accepted != there && !planned.is_virtual {
         let noun = if there == 1 { "message" } else { "messages" };
         return Some(format!(
             "the old server counts {there} {noun}, but the local folder has {here}"

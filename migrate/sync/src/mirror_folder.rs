@@ -66,7 +66,8 @@ impl Pass<'_> {
             local.filter(|it| it.uid_validity != listing.validity && it.messages > 0)
         {
             // The old server has changed since `check_removal`.
-            if planned.name.is_inbox() && !self.remote.exceptions.accepts_removal {
+            if planned.name.is_inbox() && link.is_some() && !self.remote.exceptions.accepts_removal
+            {
                 return Err(validity_changed());
             }
             self.retain_folder(local).await?;
@@ -89,6 +90,9 @@ impl Pass<'_> {
             None => self.open_mirror(planned, numbers).await?,
         };
         let link = known.map(|(link, _)| link);
+        let mut handled = (link.as_ref())
+            .filter(|link| link.mailbox == Some(folder.id) && link.validity == listing.validity)
+            .map_or_else(UidSet::new, |link| link.accounted.clone());
         // Counters that went backwards belong to a restored folder, or to another one.
         let last = link.filter(|link| link.mailbox == Some(folder.id) && depth == Depth::Changes);
         let last = last.and_then(|link| link.marks);
@@ -110,8 +114,16 @@ impl Pass<'_> {
             self.mail.reset_folder(&scan.folder).await?;
             (scan.folder, scan.here) = (self.open_mirror(planned, numbers).await?, UidSet::new());
             self.compare(&mut scan, &listing, None, false).await?;
+            handled = UidSet::new();
         }
         let mut missing = scan.wanted.difference(&scan.here);
+        if planned.is_view() {
+            let rechecks = last.is_none() || self.may_lack_originals(plan);
+            let known = handled.intersection(&missing);
+            let duplicates =
+                Box::pin(self.find_duplicates(plan, &missing, known, rechecks)).await?;
+            missing = missing.difference(&duplicates);
+        }
         if plan.is_gmail {
             self.copy_known(&mut scan, &mut missing).await?;
         }

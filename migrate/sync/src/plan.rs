@@ -22,7 +22,7 @@ use crate::{
 
 /// Result of listing the folders on the old server.
 pub(crate) struct Plan {
-    /// Folders to copy: those with a special use first, and Gmail's All Mail last.
+    /// Folders to copy: those with a special use first, and virtual ones last.
     pub folders: Vec<PlannedFolder>,
     pub is_gmail: bool,
     /// True if a folder other than INBOX holds either messages or folders, as with mbox.
@@ -46,6 +46,13 @@ pub(crate) struct PlannedFolder {
     pub is_all_mail: bool,
     /// True if the folder probably shows the messages of other folders (RFC 6154 §2).
     pub is_virtual: bool,
+}
+
+impl PlannedFolder {
+    /// True for a virtual folder other than Gmail's All Mail, whose labels tell its own mail.
+    pub fn is_view(&self) -> bool {
+        self.is_virtual && !self.is_all_mail
+    }
 }
 
 impl Plan {
@@ -290,7 +297,7 @@ impl Plan {
             let is_virtual =
                 ["\\All", "\\Flagged", "\\Important"].iter().any(|name| entry.has_attribute(name));
             if is_virtual && !is_all_mail {
-                let reason = "it seems to be virtual, and becomes an ordinary folder with copies; hide it on the old server to avoid that";
+                let reason = "it seems to be virtual, so only the messages that no other folder has are copied";
                 report.note(folder_item(&entry.name), reason);
             }
             self.folders.push(PlannedFolder {
@@ -301,7 +308,7 @@ impl Plan {
                 is_virtual,
             });
         }
-        self.folders.sort_by_key(|folder| (folder.is_all_mail, folder.special_use.is_none()));
+        self.folders.sort_by_key(|folder| (folder.is_virtual, folder.special_use.is_none()));
     }
 }
 

@@ -41,7 +41,8 @@ impl Pass<'_> {
             let (folder, status) = (local.get(&planned.name), status.unwrap_or_default());
             let copied = folder.map_or(0, |folder| folder.messages);
             let listed = status.messages.map_or(copied, u64::from);
-            there += listed;
+            // A view's messages are counted in their own folders.
+            there += if planned.is_view() { copied.min(listed) } else { listed };
             if is_routinely_emptied(planned.special_use) {
                 counts.insert(&planned.name, copied.min(listed));
             }
@@ -57,9 +58,14 @@ impl Pass<'_> {
             let mut links = self.checkpoint.links.iter();
             links.any(|link| link.mailbox == Some(inbox.id) && link.marks.is_some())
         };
+        // A few messages from before the migration, such as tests, are only set aside.
+        let has_mail = |inbox: &Folder| {
+            let is_linked = self.checkpoint.links.iter().any(|it| it.mailbox == Some(inbox.id));
+            inbox.messages >= if is_linked { 1 } else { LOST_MESSAGES_MIN }
+        };
         // A home directory that was created anew may already have received mail.
         let sign = if replaced_inbox
-            .is_some_and(|inbox| inbox.messages > 0 || lost > 0 && was_copied(inbox))
+            .is_some_and(|inbox| has_mail(inbox) || lost > 0 && was_copied(inbox))
         {
             "has a new INBOX, and"
         } else if is_large_loss(lost, here) {

@@ -2,7 +2,8 @@
 //!
 //! A pass moves such mail from a folder `X` to `Removed during migration/X`, where it stays until
 //! the migration is finished. Each retained message gets an origin that derives from its new UID,
-//! which tells it from mail that the user files there after the cutover.
+//! which tells it from mail that the user files there after the cutover. Mail that the migration may
+//! not have copied itself, such as that of a forced rollback, gets another origin and stays for good.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,7 +11,7 @@ use mailrook_migrate_mailbox::{
     AccountMail, AddOutcome, Folder, ForeignMessage, MailError, MessageOrigin, UidChoice,
 };
 use mailrook_sieve_store::ScriptRef;
-use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
+use mailrook_types::{AccountId, Feature, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
 
 use crate::{
     Exceptions, Finding, SyncError, SyncItem, SyncStores,
@@ -106,6 +107,8 @@ impl Pass<'_> {
         if uids.is_empty() {
             return Ok(());
         }
+        self.has_retained = true;
+        let origin = if self.is_copy(folder) { origin } else { kept_origin };
         // The prefix can make a name too long.
         let name = MailboxName::parse(&format!("{RETAINED}/{}", folder.name))
             .or_else(|_| MailboxName::parse(RETAINED))
@@ -146,6 +149,12 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// True if a pass has mirrored all of the folder, so that it holds no mail from elsewhere.
+    fn is_copy(&self, folder: &Folder) -> bool {
+        let mut links = self.checkpoint.links.iter();
+        links.any(|link| link.mailbox == Some(folder.id) && link.marks.is_some())
+    }
+
     /// Empties a folder that is about to be deleted or replaced.
     pub async fn retain_folder(&mut self, folder: &Folder) -> Result<(), Fault> {
         let uids = self.mail.uids(folder).await?;
@@ -168,6 +177,8 @@ impl Pass<'_> {
         }
         let top = MailboxName::parse(RETAINED).expect("letters and spaces are a valid name");
         let target = self.mail.open_folder(&top, None, None).await?.folder;
+        let is_copy = self.checkpoint.scripts.iter().any(|(copied, _)| copied == name);
+        let origin = if is_copy { origin } else { kept_origin };
         let mut next = target.uid_next.get();
         loop {
             let message = ForeignMessage {
@@ -220,7 +231,7 @@ impl Pass<'_> {
         self.report_retained().await
     }
 
-    /// Notes that there is retained mail. Fails if it would cause new mail to be refused.
+    /// Notes that there is retained mail. Fails if it fills a quota from which it cannot be exempted.
     async fn report_retained(&mut self) -> Result<(), Fault> {
         let mut folders = self.mail.folders().await?.folders;
         folders.retain(|folder| is_retained(&folder.name));
@@ -230,6 +241,9 @@ impl Pass<'_> {
         let reason =
             "mail that was deleted on the old server stays here until the migration is finished";
         self.report.note(SyncItem::Folder(RETAINED.to_owned()), reason);
+        if self.stores.mailstore.has_feature(Feature::QuotaAllowances).await? {
+            return Ok(());
+        }
         let usage = self.stores.mailstore.quota(self.account).await?.unwrap_or_default();
         let bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
         let messages: u64 = folders.iter().map(|folder| folder.messages).sum();
@@ -282,6 +296,10 @@ async fn delete_empty_folders(mail: &AccountMail) -> Result<(), MailError> {
 
 fn origin(uid: u32) -> MessageOrigin {
     MessageOrigin::new(format!("retained {uid}").as_bytes())
+}
+
+fn kept_origin(uid: u32) -> MessageOrigin {
+    MessageOrigin::new(format!("kept {uid}").as_bytes())
 }
 
 fn cannot_retain(reason: &str) -> Fault {

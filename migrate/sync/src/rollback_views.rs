@@ -1,10 +1,15 @@
-//! The old server's virtual folders in a rollback. Their local counterparts hold copies, which stay
+//! The old server's virtual folders in a rollback. Their local counterparts may hold copies, which stay
 //! when the originals are moved or deleted.
 
 use mailrook_migrate_mailbox::Folder;
 use mailrook_types::{Uid, UidSet};
 
-use crate::{checkpoint::Link, error::Fault, pass::Pass, plan::Plan};
+use crate::{
+    checkpoint::Link,
+    error::Fault,
+    pass::Pass,
+    plan::{Plan, PlannedFolder},
+};
 
 impl Pass<'_> {
     /// Returns the messages of `view` that go back with an ordinary folder.
@@ -27,6 +32,5 @@ pub(crate) fn is_virtual(plan: &Plan, link: &Link) -> bool {
 
 /// True for a virtual folder without mail of its own, unlike Gmail's All Mail.
 pub(crate) fn is_view(plan: &Plan, link: &Link) -> bool {
-    let planned = plan.folder(&link.source);
-    planned.is_some_and(|planned| planned.is_virtual && !planned.is_all_mail)
+    plan.folder(&link.source).is_some_and(PlannedFolder::is_view)
 }

@@ -6,15 +6,20 @@
 //!
 //! *Architecture Invariant:* this crate only computes limits. The shards enforce them.
 
+mod allowance;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::{try_join, try_join_all};
+use futures::future::{try_join_all, try_join3};
 use mailrook_meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_policies::{self as policies, Policy};
 use mailrook_shard::QuotaLimit;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};
+
+pub use crate::allowance::Allowance;
+use crate::allowance::Allowances;
 
 /// Stored limit that overrides any default with "no limit". It never reaches a shard.
 pub const UNLIMITED: u64 = u64::MAX;
@@ -54,6 +59,7 @@ impl Policy for DefaultQuota {
 pub struct QuotaDefaults {
     site: DefaultQuota,
     domains: BTreeMap<Domain, DefaultQuota>,
+    allowances: Allowances,
 }
 
 impl QuotaDefaults {
@@ -65,9 +71,10 @@ impl QuotaDefaults {
         let owners = domains.iter().cloned().map(PolicySubject::Domain);
         let reads: Vec<_> = owners.map(|owner| read_one(directory, owner)).collect();
         let site = read_one(directory, PolicySubject::Site);
-        let (site, found) = try_join(site, try_join_all(reads)).await?;
+        let (site, found, allowances) =
+            try_join3(site, try_join_all(reads), allowance::read_all(directory)).await?;
         let domains = domains.into_iter().zip(found).collect();
-        Ok(QuotaDefaults { site, domains })
+        Ok(QuotaDefaults { site, domains, allowances })
     }
 
     /// Returns the default of the site.
@@ -85,9 +92,11 @@ impl QuotaDefaults {
         let (domain, site) = (self.of_domain(&record.address.domain), self.site);
         let storage_bytes = record.quota_storage_bytes.or(domain.storage_bytes);
         let messages = record.quota_messages.or(domain.messages);
+        let extra = self.allowances.get(&record.id).copied().unwrap_or_default();
+        let plus = |limit: Option<u64>, more: u64| finite(limit.map(|it| it.saturating_add(more)));
         QuotaLimit {
-            storage_bytes: finite(storage_bytes.or(site.storage_bytes)),
-            messages: finite(messages.or(site.messages)),
+            storage_bytes: plus(storage_bytes.or(site.storage_bytes), extra.storage_bytes),
+            messages: plus(messages.or(site.messages), extra.messages),
         }
     }
 }

@@ -46,7 +46,7 @@ pub struct Arguments {
     /// Do not wait for the initial copy to finish
     #[arg(long)]
     no_wait: bool,
-    /// Start even if this deletes mail that a forced rollback could not copy to the back end
+    /// Has no effect; accepted for older scripts
     #[arg(long)]
     force: bool,
 }

@@ -89,9 +89,10 @@ async fn large_loss_is_purged_only_with_consent() {
     let forced = MigrationAction::Finish { force: true };
     for (accepted, planned, done) in [(6, "delete 6", "deleted 6"), (2, "keep 6", "kept 6")] {
         let (world, _node) = following().await;
-        world.mail.lock().retained.lost = accepted;
+        // The consent does not cover what earlier passes have removed.
+        world.mail.lock().retained.lost = 6 - accepted;
+        world.mail.lock().removals = accepted;
         assert_eq!(accept(&world, "removal", false).await, None);
-        world.mail.lock().retained.lost = 6;
         world.mail.lock().retained.messages = 6;
         world.change(CUTOVER).await;
         let dry_run = AdminRequest::migration_change(vec![world.user.clone()], forced, true);

@@ -296,8 +296,9 @@ async fn rollback_fails_if_only_a_virtual_folder_has_a_message() {
         is_list_of(line, "Virtual/View").then(|| "* LIST (\\All) \"/\" Virtual/View\r\n".to_owned())
     });
     let mut worker = rig.worker();
-    complete(worker.final_delta().await);
+    assert_eq!(complete(worker.final_delta().await).copied, 4);
     worker.release().await.unwrap();
+    rig.append_here("Virtual/View", 3).await.unwrap();
     let (mailbox, uids) = (rig.folder("Work").await.id, uids(&[1]));
     let remove = AccountOperation::Remove { mailbox, uids };
     rig.execute(remove).await.unwrap();

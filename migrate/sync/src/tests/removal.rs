@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, QuotaLimit};
+use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
 use mailrook_test_providers::MockServer;
 use mailrook_tests::old_server::OldServer as Server;
+use mailrook_types::Address;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     providers::{add, assert_holds, rig},
-    rig::{Rig, Snapshot, USER, complete},
+    rig::{Rig, Snapshot, USER, complete, edit},
 };
-use crate::{OldServer, RetainedMail, purge_retained};
+use crate::{OldServer, RetainedMail, purge_retained, settle_allowance};
 
 const RETAINED_INBOX: &str = "Removed during migration/INBOX";
 
@@ -109,11 +110,7 @@ async fn retained_mail_is_told_from_the_mail_of_the_user() {
     let mut worker = rig.worker();
     complete(worker.sync().await);
     server.account(USER, |account| account.remove(id));
-    for (messages, failed) in [(Some(1), 1), (None, 0)] {
-        let quota = AccountAdminOperation::SetQuota(QuotaLimit { storage_bytes: None, messages });
-        rig.execute(AccountOperation::Account(quota)).await.unwrap();
-        assert_eq!(worker.final_delta().await.unwrap().failed, failed);
-    }
+    complete(worker.final_delta().await);
     assert_eq!(complete(worker.sync_back().await).copied, 0);
 
     worker.release().await.unwrap();
@@ -195,4 +192,86 @@ async fn small_losses_add_up_except_in_the_trash() {
         assert_eq!(retained.lost, retained.messages.min(25));
         assert_eq!(retained.needs_consent(remaining, &rig.options.exceptions), is_large);
     }
+}
+
+#[tokio::test]
+async fn retained_mail_is_exempt_from_the_quota_until_it_is_purged() {
+    let server = MockServer::microsoft365().await;
+    let id = add(&server, &["INBOX"], 1);
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    server.account(USER, |account| account.remove(id));
+    let address = Address::parse(USER).unwrap();
+    let quota = MetaCommand::SetQuota { address, storage_bytes: None, messages: Some(1) };
+    rig.cluster.command(quota).await.unwrap();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    rig.append_here("INBOX", 2).await.unwrap();
+
+    purge_retained(&rig.stores, rig.account).await.unwrap();
+    settle_allowance(&rig.stores, rig.account).await.unwrap();
+    assert!(rig.append_here("INBOX", 3).await.is_err());
+}
+
+#[tokio::test]
+async fn mail_from_before_the_migration_is_never_purged() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    let mut rig = rig(&server).await;
+    rig.append_here("INBOX", 2).await.unwrap();
+    // The second migration finds mail that the old server lacks, as after a forced rollback.
+    for own in [3, 4] {
+        let mut worker = rig.worker();
+        complete(worker.final_delta().await);
+        worker.release().await.unwrap();
+        purge_retained(&rig.stores, rig.account).await.unwrap();
+        assert_holds(&rig.here().await, &[("INBOX", &[1])]);
+        assert_eq!(bodies(&rig.retained().await).len(), own as usize - 2);
+        rig.append_here("INBOX", own).await.unwrap();
+        crate::forget(&*rig.stores.tables, rig.account).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn loss_after_an_aborted_rollback_stops_the_next_one() {
+    let server = MockServer::microsoft365().await;
+    for n in 0..21 {
+        add(&server, &["Work"], n);
+    }
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    complete(worker.sync_back().await);
+    worker.release().await.unwrap();
+    server.account(USER, |account| account.delete_folder("Work"));
+    let error = worker.sync_back().await.unwrap_err();
+    assert!(error.to_string().contains("sync stopped"), "{error}");
+}
+
+#[tokio::test]
+async fn virtual_folder_keeps_only_the_messages_that_no_other_folder_has() {
+    let server = MockServer::microsoft365().await;
+    let original = add(&server, &["INBOX"], 1);
+    add(&server, &["View"], 1);
+    add(&server, &["View"], 2);
+    let mut rig = rig(&server).await;
+    edit(&rig, |line| {
+        let is_view = line.starts_with("* LIST") && line.contains("View");
+        is_view.then(|| "* LIST (\\All) \"/\" View\r\n".to_owned())
+    });
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    assert_holds(&rig.here().await, &[("INBOX", &[1]), ("View", &[2])]);
+    assert_eq!(complete(worker.verify().await).copied, 0);
+
+    server.account(USER, |account| account.remove(original));
+    complete(worker.final_delta().await);
+    assert_holds(&rig.here().await, &[("View", &[1, 2])]);
+
+    for folder in ["INBOX", "View"] {
+        add(&server, &[folder], 3);
+    }
+    complete(worker.fetch_stragglers().await);
+    assert_holds(&rig.here().await, &[("INBOX", &[3]), ("View", &[1, 2])]);
 }

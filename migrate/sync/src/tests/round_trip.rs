@@ -363,10 +363,6 @@ async fn rollback_skips_a_large_range_of_uids_with_few_appends() {
 async fn deposed_worker_and_existing_mail_are_refused() {
     let server = Server::dovecot(1).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
-    rig.append_here("Drafts", 1).await.unwrap();
-    let error = rig.worker().sync().await.unwrap_err();
-    assert!(error.to_string().contains("already has mail here"), "{error}");
-    rig.execute(AccountOperation::DeleteMailbox(name("Drafts"))).await.unwrap();
     assert!(matches!(rig.worker().fetch_stragglers().await, Err(SyncError::Refused(_))));
 
     let (mut first, mut second) = (rig.worker(), rig.worker());
