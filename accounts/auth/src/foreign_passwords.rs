@@ -29,8 +29,12 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// True once all logins could use SCRAM. Until then, a site that was upgraded with imported hashes,
-/// or that has proxied logins, keeps it off. Afterwards, no import turns it off.
+/// or that has proxied logins, keeps it off.
 const SCRAM_OFFERED: Setting<'static, bool> = Setting::new("scram-offered", Codec::JSON);
+
+/// False until somebody logs in with SCRAM; until then, imported hashes turn it off. A site that offered
+/// SCRAM before its use was recorded starts with true.
+const SCRAM_USED: Setting<'static, bool> = Setting::new("scram-used", Codec::JSON);
 
 /// Per-node state for passwords from other servers. The default has no back-end or LDAP client.
 #[derive(Default)]
@@ -44,6 +48,8 @@ pub struct ForeignPasswords {
     renewals: Mutex<HashMap<AccountId, RenewalBudget>>,
     has_level: AtomicBool,
     needs_plaintext: AtomicBool,
+    /// True if a client has logged in with SCRAM on this node.
+    has_scram_login: AtomicBool,
 }
 
 impl ForeignPasswords {
@@ -108,12 +114,17 @@ impl ForeignPasswords {
         renewals.entry(account).or_default().try_spend(now);
     }
 
+    /// Notes a login with SCRAM, which the next refresh records for the whole site.
+    pub(crate) fn record_scram_login(&self) {
+        self.has_scram_login.store(true, Ordering::Relaxed);
+    }
+
     /// True if SCRAM is offered, given `login.scram`. Clients choose it before they send the user name.
     pub fn offers_scram(&self, configured: Option<bool>) -> bool {
         configured.unwrap_or_else(|| !self.needs_plaintext())
     }
 
-    /// True with LDAP or proxied logins, and while passwords from before the offer of SCRAM remain.
+    /// True with LDAP or proxied logins, and with imported hashes unless clients already use SCRAM.
     pub fn needs_plaintext(&self) -> bool {
         self.ldap.read().is_some() || self.needs_plaintext.load(Ordering::Relaxed)
     }
@@ -145,7 +156,15 @@ impl ForeignPasswords {
         }
         let was_offered = SCRAM_OFFERED.get(directory).await? == Some(true);
         let mut is_offered = !directory.read(meta_query::needs_plaintext_passwords()).await?;
-        if was_offered && !is_offered {
+        let stored = SCRAM_USED.get(directory).await?;
+        let is_used = self.has_scram_login.load(Ordering::Relaxed) || stored.unwrap_or(was_offered);
+        if stored != Some(is_used) {
+            let edit = |now: Option<bool>| Ok::<_, StoreError>(Some(is_used || now == Some(true)));
+            if let Err(error) = SCRAM_USED.update(directory, edit).await {
+                tracing::debug!(%error, "cannot record whether SCRAM is used");
+            }
+        }
+        if was_offered && is_used && !is_offered {
             let backends = directory.backends().await?;
             is_offered = !backends.iter().any(|of| of.is_in_use() && of.backend.takes_logins());
         }
@@ -156,4 +175,12 @@ impl ForeignPasswords {
         }
         Ok(!is_offered)
     }
+}
+
+/// True if clients have logged in with SCRAM, so that imported hashes do not turn it off.
+///
+/// # Errors
+/// Fails if the directory is unavailable.
+pub async fn is_scram_in_use(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
+    Ok(SCRAM_USED.get(directory).await? != Some(false))
 }

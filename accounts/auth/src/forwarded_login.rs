@@ -10,8 +10,11 @@ use std::time::Duration;
 use mailrook_net::{LoginAttemptFacts, SessionRegistration};
 use mailrook_sasl::Password;
 use mailrook_store_api::{
-    AccountDirectory,
-    meta::{AccountHome, BackendRecord, CredentialScope, LoginAccount, LoginTarget},
+    AccountDirectory, DirectoryCalls,
+    meta::{
+        AccountHome, BackendRecord, CredentialScope, ExternalHome, LoginAccount, LoginTarget,
+        NewAccount, meta_command,
+    },
 };
 use mailrook_types::{AccountId, Address};
 use tokio::time::{Instant, sleep};
@@ -184,7 +187,11 @@ impl ForwardedLogin {
             logins.throttle.record_success(attempt);
         }
         let backend = &self.backend.backend.name;
-        let Some(mut user) = self.user else {
+        let mut user = self.user;
+        if user.is_none() {
+            user = Box::pin(add_account(&self.address, backend, directory)).await?;
+        }
+        let Some(mut user) = user else {
             let confirmed =
                 confirm_without_account(&self.address, backend, registration, directory);
             return confirmed.await.inspect_err(|_| registration.clear_user());
@@ -218,6 +225,36 @@ impl ForwardedLogin {
 
 fn unverified_user(account: &LoginAccount) -> Box<LoggedInUser> {
     Box::new(LoggedInUser { account: account.clone(), password: None, master: None })
+}
+
+/// Adds an account for a user whom the domain's back end has accepted, so that the user can be migrated.
+/// Returns `None` if the directory refuses that, or the user no longer belongs to this back end.
+async fn add_account(
+    address: &Address,
+    backend: &str,
+    directory: &dyn AccountDirectory,
+) -> Result<Option<Box<LoggedInUser>>, LoginFailure> {
+    let name = address.to_string();
+    let home = AccountHome::Backend(ExternalHome { backend: backend.to_owned(), login: None });
+    let target = directory.login_target(&name).await.map_err(|error| log_unavailable(&error))?;
+    if matches!(&target, LoginTarget::Backend { backend: now, .. } if now == backend)
+        && address.is_strictly_valid()
+    {
+        let account = NewAccount {
+            address: address.clone(),
+            credential: None,
+            quota_storage_bytes: None,
+            quota_messages: None,
+        };
+        // After a refusal, the lookup below decides: a concurrent login may have been first.
+        let added = directory.write(meta_command::add_account_with_home(account, home.clone()));
+        if added.await.map_err(|error| log_unavailable(&error))?.is_ok() {
+            tracing::info!(account = name, backend, "added an account for a user of a back end");
+        }
+    }
+    let account = directory.login_account(&name).await.map_err(|error| log_unavailable(&error))?;
+    let account = account.filter(|it| it.record.enabled && it.record.home == home);
+    Ok(account.map(|account| unverified_user(&account)))
 }
 
 async fn confirm_without_account(

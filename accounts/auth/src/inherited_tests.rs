@@ -307,10 +307,17 @@ async fn imported_hash_logs_in_only_while_its_account_is_enabled() {
 }
 
 #[tokio::test]
-async fn site_and_not_an_imported_hash_decides_about_scram() {
-    for (home, by_default) in [(AccountHome::Here, true), (at_old(), false)] {
+async fn imported_hash_turns_scram_off_unless_clients_use_it() {
+    for (home, is_used, by_default) in [
+        (AccountHome::Here, false, false),
+        (AccountHome::Here, true, true),
+        (at_old(), true, false),
+    ] {
         let mut site = Site::new().await;
         assert!(site.offers_scram().await);
+        if is_used {
+            site.services.foreign_passwords.record_scram_login();
+        }
         let account = NewAccount {
             address: address(ANN),
             credential: import_hash("main", HASH).ok(),

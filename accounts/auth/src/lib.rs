@@ -92,7 +92,7 @@ pub use console_sessions::{
 };
 pub use credential_refusal::CredentialRefusal;
 pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLimits};
-pub use foreign_passwords::ForeignPasswords;
+pub use foreign_passwords::{ForeignPasswords, is_scram_in_use};
 pub use forwarded_login::{ForwardedLogin, PROXY_TTL, ProxiedProtocol, SWITCH_WAIT_MAX};
 pub use front_ends::{FrontEndLogin, LoginClient};
 pub use inherited_login::learn_password;

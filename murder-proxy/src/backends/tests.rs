@@ -17,7 +17,8 @@ use mailrook_store_api::{
     AccountDirectory,
     meta::{
         AccountHome, Backend, BackendCredentials, BackendEndpoint, BackendSecret, BackendTls,
-        ExternalHome, MasterLoginStyle, MetaCommand, MetaReply, NewAccount,
+        ExternalHome, MasterLoginStyle, MetaCommand, MetaReply, NewAccount, PolicyChange,
+        PolicyKey, PolicyKind, PolicySubject,
     },
 };
 use mailrook_store_memory::MemoryCluster;
@@ -138,6 +139,15 @@ impl Site {
             quota_messages: None,
         };
         self.change(MetaCommand::AddAccountWithHome { account, home }).await;
+    }
+
+    /// Limits the domain's accounts, so that a login cannot add one.
+    async fn limit_accounts(&self, max: Option<u64>) {
+        let key = PolicyKey::of(PolicyKind::DOMAIN_LIMITS, PolicySubject::Domain(domain()));
+        let value = max.map(|max| format!(r#"{{"accounts":{max},"storage_bytes":null}}"#));
+        let change =
+            PolicyChange { key, version_before: None, value: value.map(String::into_bytes) };
+        self.change(MetaCommand::ChangePolicies(vec![change])).await;
     }
 
     async fn set_home(&self, home: AccountHome) {
@@ -322,17 +332,16 @@ fn pending_logins_of_one_source_are_bounded() {
 #[tokio::test]
 async fn a_switch_ends_sessions_and_holds_logins_for_the_new_home() {
     let (front, _back) = Site::pair().await;
-    let without_account = front.log_in().await;
-    front.add_user(AccountHome::Backend(old())).await;
-    let with_account = front.log_in().await;
+    // The first login adds the account.
+    let (first, second) = (front.log_in().await, front.log_in().await);
     assert_eq!(front.sessions(), ["old", "old"]);
 
     front.set_home(AccountHome::Switching(old())).await;
     let mut waiting = front.connect().await;
     waiting.0.write_all(LOGIN.as_bytes()).await.unwrap();
     waiting.0.flush().await.unwrap();
-    without_account.expect_end().await;
-    with_account.expect_end().await;
+    first.expect_end().await;
+    second.expect_end().await;
     front.set_home(AccountHome::Here).await;
     waiting.expect("", "a OK ").await;
     assert_eq!(front.sessions().last().unwrap(), "-");
@@ -341,12 +350,14 @@ async fn a_switch_ends_sessions_and_holds_logins_for_the_new_home() {
 #[tokio::test]
 async fn sessions_without_an_account_end_when_the_user_no_longer_lives_there() {
     let (front, _back) = Site::pair().await;
+    front.limit_accounts(Some(0)).await;
     let client = front.log_in().await;
     front.assign_domain(None).await;
     client.expect_end().await;
 
     front.assign_domain(Some("old")).await;
     let client = front.log_in().await;
+    front.limit_accounts(None).await;
     front.add_user(AccountHome::Here).await;
     client.expect_end().await;
 }
