@@ -129,6 +129,9 @@ operations! {
         DomainBackend {
             domain: Domain,
             backend: Option<String>,
+            /// True to end the routing even if the back end has accepted mail for users without an account.
+            #[serde(default)]
+            force: bool,
         } => {
             operation: write "domain-backend" in Backends;
             call: domain_backend -> ();
@@ -1041,7 +1044,7 @@ operations! {
             /// Only logs in to the back end and counts the mail, without copying it.
             #[serde(default)]
             dry_run: bool,
-            /// True to start even if doing so deletes mail that a forced rollback left in this cluster.
+            /// Has no effect.
             #[serde(default)]
             force: bool,
         } => {

@@ -2,7 +2,8 @@
 //!
 //! An import may be repeated at any time, also after users have moved. It therefore never enables
 //! an account, changes which server hosts it, or replaces a password that was set or has been used
-//! in this cluster.
+//! in this cluster. The exception is a new account, such as that of `mailrook setup`, which an import
+//! for a back end adopts.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use mailrook_admin_api::{
     AdminReply, FIRST_PASSWORD, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult,
     ImportedAccount, ImportedSecret,
 };
-use mailrook_auth::{import_hash, import_password};
+use mailrook_auth::{import_hash, import_password, is_scram_in_use};
 use mailrook_disablement::DisabledBy;
 use mailrook_domains::domain_controls::{DomainLimits, domain_limits};
 use mailrook_store_api::{
@@ -33,9 +34,12 @@ use super::{
 /// room for logins in the hashing pool.
 const CONCURRENCY: usize = 8;
 
-/// Note on the first imported hash of a request, while SCRAM is offered.
-const SCRAM_NOTE: &str = "no imported hash works with SCRAM, which this site offers: if clients \
-    prefer it, set `login.scram = false` and restart, until each user has logged in once";
+/// Number of messages from which an account counts as in use here, and is not adopted.
+const IN_USE_MESSAGES_MIN: u64 = 20;
+
+/// Note on the first imported hash of a request, if SCRAM stays on for the clients that use it.
+const SCRAM_NOTE: &str = "no imported hash works with SCRAM, which clients here use: if those of \
+    the imported users prefer it, set `login.scram = false` and restart, until each user has logged in once";
 
 /// Directory commands that import one account, and a description of their effect.
 struct ImportPlan {
@@ -68,6 +72,11 @@ impl RequestHandler {
             false => None,
         };
         let (handler, dry_run) = draft.as_ref().map_or((self, dry_run), |(_, copy)| (copy, false));
+        if !dry_run {
+            let migrating = accounts.iter().filter(|of| of.backend.is_some());
+            let domains = BTreeSet::from_iter(migrating.map(|of| of.address.domain.clone()));
+            Box::pin(handler.defer_until_checked(Vec::from_iter(domains))).await?;
+        }
         // One search for references serves all rows, and a dry run too.
         let claims = Vec::from_iter(accounts.iter().map(|of| AddressClaim::new(&of.address, &[])));
         let held = self.address_holds().holds(claims).await?;
@@ -89,7 +98,9 @@ impl RequestHandler {
         let first = outcomes.iter().zip(has_hash).position(|(outcome, has_hash)| {
             has_hash && matches!(outcome.result, ImportResult::Added | ImportResult::Updated)
         });
-        if let Some(at) = first.filter(|_| self.host.offers_scram()) {
+        if let Some(at) = first.filter(|_| self.host.offers_scram())
+            && is_scram_in_use(&*self.directory).await?
+        {
             outcomes[at].notes.push(SCRAM_NOTE.to_owned());
         }
         Ok(AdminReply::AccountsImported { imported_accounts: outcomes })
@@ -211,6 +222,9 @@ impl RequestHandler {
                 MetaCommand::SetQuota { address: record.address.clone(), storage_bytes, messages };
             plan.change("quota changed", command);
         }
+        if Box::pin(self.plan_adoption(account, record, &mut plan)).await? {
+            return Ok(plan);
+        }
         if let Some(password) = &account.password {
             self.plan_password(record, password, &mut plan).await?;
         }
@@ -222,6 +236,41 @@ impl RequestHandler {
             });
         }
         Ok(plan)
+    }
+
+    /// Assigns a new account to the row's back end, with the password that its clients use there.
+    /// Returns false if the account has ever been assigned, or is in use here.
+    async fn plan_adoption(
+        &self,
+        account: &ImportedAccount,
+        record: &AccountRecord,
+        plan: &mut ImportPlan,
+    ) -> Result<bool, AdminError> {
+        let Some(backend) = account.backend.clone().filter(|_| record.home_epoch == 0) else {
+            return Ok(false);
+        };
+        let messages = self.mailstore.quota(record.id).await?.map_or(0, |usage| usage.messages);
+        if messages >= IN_USE_MESSAGES_MIN {
+            return Ok(false);
+        }
+        if self.directory.backend(&backend).await?.is_none() {
+            return Err(MetaRefusal::NoSuchBackend(backend).into());
+        }
+        let note = format!("assigned to back end {backend}");
+        let home =
+            AccountHome::Backend(ExternalHome { backend, login: account.backend_login.clone() });
+        plan.change(&note, MetaCommand::SetHome { account: record.id, epoch_before: 0, home });
+        if messages > 0 {
+            plan.note("its mail here returns at the cutover, in \"Removed during migration\"");
+        }
+        if let Some(password) = &account.password
+            && record.ldap_id().is_none()
+        {
+            let credential = self.imported_credential(Some(record), password).await?;
+            let address = record.address.clone();
+            plan.change("password changed", MetaCommand::PutCredential { address, credential });
+        }
+        Ok(true)
     }
 
     async fn plan_password(

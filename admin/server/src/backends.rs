@@ -7,6 +7,7 @@ use mailrook_admin_api::{
     BackendLogin, BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod,
     RESTORE_STAGING_PREFIX,
 };
+use mailrook_sender::{forget_backend_users, seen_backend_users};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{
@@ -28,11 +29,15 @@ impl RequestHandler {
     /// Handles a request about back ends.
     pub(super) async fn handle_backend(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::DomainBackend { domain, backend } => {
-                self.change(MetaCommand::SetDomainBackend { domain, backend }).await
+            AdminRequest::DomainBackend { domain, backend, force } => {
+                Box::pin(self.set_domain_backend(domain, backend, force)).await
             }
             AdminRequest::BackendAdd { name, settings } => {
-                self.put_backend(name, *settings, true).await
+                let reply = self.put_backend(name.clone(), *settings, true).await?;
+                if is_old_server(&self.known_backend(&name).await?.backend) {
+                    Box::pin(self.defer_in_new_site()).await?;
+                }
+                Ok(reply)
             }
             AdminRequest::BackendSet { name, settings } => {
                 self.put_backend(name, *settings, false).await
@@ -51,6 +56,35 @@ impl RequestHandler {
             }
             other => Err(no_handler(&other)),
         }
+    }
+
+    async fn set_domain_backend(
+        &self,
+        domain: Domain,
+        backend: Option<String>,
+        force: bool,
+    ) -> AdminResult {
+        let Some(name) = &backend else {
+            let seen = seen_backend_users(&*self.directory, &domain).await?;
+            if !force && !seen.is_empty() {
+                let names = Vec::from_iter(seen.iter().map(Address::to_string)).join(", ");
+                return Err(AdminError::Refused(format!(
+                    "mail would bounce for users who have no account here, such as {names}: import \
+                     and migrate them, or pass --force"
+                )));
+            }
+            let command = MetaCommand::SetDomainBackend { domain: domain.clone(), backend: None };
+            let reply = self.change(command).await?;
+            forget_backend_users(&*self.directory, &domain).await?;
+            return Ok(reply);
+        };
+        let record = self.directory.domain_record(&domain).await?;
+        if record.is_some_and(|record| record.backend.is_none())
+            && is_old_server(&self.known_backend(name).await?.backend)
+        {
+            self.defer_until_checked(vec![domain.clone()]).await?;
+        }
+        self.change(MetaCommand::SetDomainBackend { domain, backend }).await
     }
 
     /// Adds a back end, or changes an existing one.
@@ -224,6 +258,12 @@ impl RequestHandler {
             None => Err(MetaRefusal::NoSuchBackend(name.to_owned()).into()),
         }
     }
+}
+
+/// True for a back end that users may be migrated from, and whose MTA and aliases the mail bypasses.
+fn is_old_server(backend: &Backend) -> bool {
+    let is_lmtp = |delivery: &BackendDelivery| delivery.protocol == DeliveryProtocol::Lmtp;
+    backend.takes_logins() && backend.delivery.as_ref().is_some_and(is_lmtp)
 }
 
 pub(super) fn home_info(home: &AccountHome) -> Option<AccountHomeInfo> {

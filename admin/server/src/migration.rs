@@ -2,15 +2,60 @@
 
 use mailrook_admin_api::AdminRequest;
 use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError, MigrationFence};
-use mailrook_types::AccountId;
+use mailrook_sender::mark_domains;
+use mailrook_store_api::{DirectoryCalls, StoreError, meta::meta_query};
+use mailrook_types::{AccountId, Domain};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Number of domains up to which a site may be one that `mailrook setup` has just created.
+const NEW_SITE_DOMAINS_MAX: u32 = 5;
+
+/// Number of a domain's accounts among which one at a back end is looked for.
+const ACCOUNTS_SAMPLE: u32 = 100;
 
 impl RequestHandler {
     pub(super) async fn handle_migration(&self, request: AdminRequest) -> AdminResult {
         let missing = || AdminError::Unavailable("the store is closed".to_owned());
         let migrations = self.host.migrations().ok_or_else(missing)?;
         migrations.handle(request).await
+    }
+
+    /// Defers the unknown recipients of the domains whose migration begins, until `migrate check`
+    /// finds that no mail would bounce. A domain with accounts at a back end has begun earlier.
+    pub(super) async fn defer_until_checked(&self, domains: Vec<Domain>) -> Result<(), AdminError> {
+        let mut beginning = Vec::new();
+        for domain in domains {
+            let accounts =
+                self.account_records(Some(domain.clone()), None, ACCOUNTS_SAMPLE).await?;
+            if accounts.iter().all(|account| account.home.is_here()) {
+                beginning.push(domain);
+            }
+        }
+        if beginning.is_empty() {
+            return Ok(());
+        }
+        match mark_domains(&*self.directory, &beginning, true).await {
+            // The marks of very many domains do not fit, which must not stop their migration.
+            Err(StoreError::Unacceptable(error)) => {
+                tracing::warn!(%error, "cannot defer the unknown recipients of a migrating domain");
+                Ok(())
+            }
+            result => Ok(result?),
+        }
+    }
+
+    /// Defers unknown recipients in a site that has only what `mailrook setup` creates.
+    pub(super) async fn defer_in_new_site(&self) -> Result<(), AdminError> {
+        let records =
+            self.directory.read(meta_query::domains(None, NEW_SITE_DOMAINS_MAX + 1)).await?;
+        if records.len() > NEW_SITE_DOMAINS_MAX as usize
+            || self.account_records(None, None, 2).await?.len() > 1
+        {
+            return Ok(());
+        }
+        let domains = records.into_iter().filter(|record| record.backend.is_none());
+        self.defer_until_checked(domains.map(|record| record.domain).collect()).await
     }
 
     /// Refuses to remove a back end that a migration still needs. After the cutover, the directory

@@ -67,6 +67,18 @@ impl Homes {
         self.system_users = Some(dir.path().with_file_name("passwd"));
     }
 
+    /// Returns the lowercase logins of the system users who are people.
+    pub(crate) fn personal_logins(&self) -> Vec<String> {
+        // The search reports an unreadable file.
+        let text = self.system_users.as_ref().and_then(|path| read_text(path).ok());
+        let text = text.unwrap_or_default();
+        let entries = text.lines().filter_map(passwd_entry);
+        entries
+            .filter(|(_, uid, _)| uid.parse::<u32>().is_ok_and(|uid| PERSONAL_UIDS.contains(&uid)))
+            .map(|(login, ..)| login.to_lowercase())
+            .collect()
+    }
+
     /// Collects the locations in the settings of Dovecot 2.3 or 2.4.
     pub(crate) fn add_dovecot(&mut self, dir: &ConfigDir, settings: &[Setting]) {
         for Setting { name, value, .. } in settings {

@@ -20,6 +20,8 @@ pub struct Site {
     pub alias_domains: BTreeMap<Domain, Domain>,
     /// Accounts that the files list. Users in SQL, LDAP or PAM are missing.
     pub mailboxes: BTreeSet<Address>,
+    /// Domain in which Unix users get mail; `None` if `mydestination` names no public domain.
+    pub user_domain: Option<Domain>,
     /// Direct targets of each alias. For the address of an account, they are its forwarding, and
     /// include the account if it keeps a copy.
     pub aliases: BTreeMap<Address, Vec<Address>>,
@@ -73,6 +75,15 @@ impl Site {
             }
         }
         recipients
+    }
+
+    /// Returns the addresses of the people in the `passwd` file, for whom Postfix accepts mail.
+    pub fn system_users(&self) -> BTreeSet<Address> {
+        let Some(domain) = &self.user_domain else {
+            return BTreeSet::new();
+        };
+        let logins = self.homes.personal_logins().into_iter();
+        logins.filter_map(|login| Address::parse(&format!("{login}@{domain}")).ok()).collect()
     }
 
     /// Returns the address in lowercase, and in its primary domain.

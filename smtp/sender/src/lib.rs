@@ -74,7 +74,10 @@ mod transport;
 mod undeliverable;
 mod unfinished_domains;
 
-pub use backend_transport::{BackendTransport, RelayDenial, VerifiedResolution, was_routed_to};
+pub use backend_transport::{
+    BackendTransport, RelayDenial, VerifiedResolution, forget_backend_users, record_backend_user,
+    seen_backend_users, was_routed_to,
+};
 pub use body::{BodyReadError, QueuedBodyReader};
 pub use deferral_kind::{awaits_postmaster, is_throttled};
 pub use delivery_result::{AttemptResults, DeliveryDiagnostic, DeliveryResult};

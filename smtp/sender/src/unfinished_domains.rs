@@ -1,5 +1,5 @@
-//! Domains that `mailrook apply` is adding. Their unknown recipients may be about to exist, and are
-//! deferred instead of rejected (RFC 5321 §4.2.1).
+//! Domains that `mailrook apply` is adding, or whose migration has not been checked. Their unknown
+//! recipients may be about to exist, and are deferred instead of rejected (RFC 5321 §4.2.1).
 
 use std::{collections::BTreeMap, time::Duration};
 

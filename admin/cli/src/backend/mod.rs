@@ -99,7 +99,7 @@ pub enum Command {
         /// Address of an account, or a domain
         #[arg(value_name = "ADDRESS|DOMAIN", value_parser = Users::parse)]
         users: Users,
-        /// Proceed even if the account is in a cutover
+        /// Proceed even if the account is in a cutover, or users without an account get mail
         #[arg(long)]
         force: bool,
     },
@@ -198,7 +198,7 @@ fn assign(
                 "--login is for one account; for a domain, set the back end's --login-format";
             return Err(CliError::Usage(text.to_owned()));
         }
-        Users::Domain(domain) => AdminRequest::DomainBackend { domain, backend },
+        Users::Domain(domain) => AdminRequest::DomainBackend { domain, backend, force },
     };
     let reply = context.ask(&request)?;
     context.output.print(&reply, || match &reply {

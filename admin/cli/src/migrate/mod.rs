@@ -25,9 +25,10 @@ pub enum Command {
     /// List what would behave differently from the old server, before the MX records change
     #[command(
         after_help = "Examples:\n  mailrook migrate check --postfix /etc/postfix --dovecot /etc/dovecot\n  \
-         mailrook migrate check --file users.csv\n\nChanges nothing. Compares every address in the old \
+         mailrook migrate check --file users.csv\n\nCompares every address in the old \
          configuration, and logs in to the selected accounts: by default,\nall that a back end hosts. \
-         Exits with status 1 while mail would bounce, or if an account cannot be checked."
+         Exits with status 1 while mail would bounce, or if an account cannot be checked.\nWith \
+         --postfix, unknown recipients are deferred for as long as mail would bounce."
     )]
     Check(check::Arguments),
     /// Copy accounts from their back end, and keep them in sync

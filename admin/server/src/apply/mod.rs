@@ -28,17 +28,18 @@ use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 /// Number of concurrent directory lookups; concurrent reads share a read barrier.
 const LOOKUPS_AT_ONCE: usize = 64;
 
-/// Reports the domains whose unknown recipients are deferred until `mailrook apply` completes.
+/// Reports the domains whose unknown recipients are deferred until `mailrook apply` completes, or
+/// `mailrook migrate check` passes.
 pub async fn unfinished_apply(directory: &dyn AccountDirectory) -> Option<Finding> {
     let domains = unfinished_domains(directory).await.ok()?;
     let first = domains.first()?;
     let names = Vec::from_iter(domains.iter().map(Domain::to_string)).join(", ");
     let found = format!(
-        "`mailrook apply` is still running, or was interrupted, so unknown recipients are deferred \
-         in {names}."
+        "Unknown recipients are deferred in {names}, because `mailrook apply` or the setup of a \
+         migration is unfinished."
     );
-    let advice = "If it was interrupted, run it again with a file that declares these domains. \
-                  Otherwise the deferral ends after five days.";
+    let advice = "Repeat `mailrook apply` with a file that declares these domains, or run `mailrook \
+                  migrate check --postfix DIR` until it passes. Otherwise the deferral ends after five days.";
     let finding = Finding::new(Severity::Warning, "domain", first, found).with_advice(advice);
     Some(finding.in_subsystem(Subsystem::Configuration))
 }

@@ -2,7 +2,11 @@
 
 use mailrook_admin_api::AdminClient;
 use mailrook_migrate_mailbox::AccountMail;
-use mailrook_store_api::{AccountDirectory, Mailstore, MailstoreCalls, shard::adoption_query};
+use mailrook_sender::{record_backend_user, unfinished_domains};
+use mailrook_store_api::{
+    AccountDirectory, Mailstore, MailstoreCalls, meta::RecipientResolution, shard::adoption_query,
+};
+use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};
 
 use super::start;
@@ -134,7 +138,7 @@ async fn an_import_reports_taking_an_address_over_from_a_back_end() {
 }
 
 #[tokio::test]
-async fn an_import_reports_an_account_that_stays_here() {
+async fn import_adopts_a_new_account_but_not_one_that_has_moved_here() {
     let server = start();
     server.ask(add(json!({"imap": imap("old.test")}))).await;
     let domain = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
@@ -144,6 +148,9 @@ async fn an_import_reports_an_account_that_stays_here() {
         json!({"command": "account-import", "accounts": accounts, "dry_run": false})
     };
     server.ask(import(None)).await;
+    let reply = server.ask(import(Some("old"))).await.to_string();
+    assert!(reply.contains("assigned to back end old"), "{reply}");
+    server.ask(json!({"command": "account-home", "address": "u@a.test"})).await;
     let reply = server.ask(import(Some("old"))).await.to_string();
     assert!(reply.contains("mailrook backend assign"), "{reply}");
 }
@@ -161,5 +168,54 @@ async fn relay_domain_sends_nothing_until_it_has_an_account() {
         let reply = server.ask(request).await;
         let is_relayed = server.handler.is_only_relayed(&domain).await.unwrap();
         assert_eq!(is_relayed, expected, "{reply}");
+    }
+}
+
+/// The steps that put Mailrook in front of an old server, and that take the old server away.
+#[tokio::test]
+async fn migration_steps_in_any_order_and_twice_bounce_and_hide_no_mail() {
+    let address = |name: &str| mailrook_types::Address::parse(&format!("{name}@a.test")).unwrap();
+    let rows = ["ann", "bob"].map(|name| json!({"address": address(name), "backend": "old"}));
+    let steps = [
+        json!({"command": "account-import", "accounts": rows}),
+        json!({"command": "alias-add", "address": "info@a.test", "targets": ["bob@a.test"]}),
+        json!({"command": "domain-backend", "domain": "a.test", "backend": "old"}),
+        json!({"command": "domain-backend", "domain": "a.test"}),
+        json!({"command": "backend-remove", "name": "old"}),
+    ];
+    for seed in 0..24 {
+        let server = start();
+        let (twin, domain) = (&server.twin, address("ann").domain);
+        server.ask(json!({"command": "domain-add", "domain": domain, "without_keys": true})).await;
+        server.ask(json!({"command": "account-add", "address": "ann@a.test"})).await;
+        server
+            .ask(add(json!({"imap": imap("old.test"), "delivery": {"lmtp": imap("old.test")}})))
+            .await;
+        let mut order = steps.clone();
+        order.shuffle(&mut StdRng::seed_from_u64(seed));
+        // Those whose mail has gone to the old server. The import misses Eve.
+        let mut routed = Vec::new();
+        for step in order.iter().flat_map(|step| [step, step]) {
+            let reply = server.ask(step.clone()).await;
+            let is_imported = reply["imported_accounts"][1]["result"] == "added";
+            let is_deferring = unfinished_domains(twin).await.unwrap().contains(&domain);
+            for name in ["ann", "bob", "eve"] {
+                let case = format!("seed {seed}: {name} after {step}: {reply}");
+                match twin.resolve(&address(name)).await.unwrap() {
+                    RecipientResolution::Local { external, .. } if !external.is_empty() => {
+                        record_backend_user(twin, &address(name)).await.unwrap();
+                        routed.push(name);
+                    }
+                    RecipientResolution::Local { .. } => {
+                        assert!(!is_imported && !routed.contains(&name), "{case}");
+                    }
+                    _ => assert!(is_deferring && !routed.contains(&name), "{case}"),
+                }
+            }
+            // Until the check passes, the alias may be missing.
+            assert!(is_deferring, "seed {seed} after {step}");
+        }
+        let unassign = json!({"command": "domain-backend", "domain": "a.test", "force": true});
+        assert_eq!(server.ask(unassign).await["done"], true);
     }
 }

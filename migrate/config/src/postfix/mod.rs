@@ -89,6 +89,7 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
     routes::translate(&mut main, plan);
     addresses::translate(&mut main, &domains, plan);
     senders::translate(&mut main, domains.user_domain.as_ref(), plan);
+    plan.site.user_domain = domains.user_domain;
     dkim::translate(dir, plan);
     for setting in &main.remaining {
         match setting.value.is_empty() {

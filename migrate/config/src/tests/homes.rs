@@ -38,3 +38,14 @@ fn homes_are_searched_or_named() {
         assert_eq!(Vec::from_iter(found.unsearched), ["eve@a.test"]);
     }
 }
+
+#[test]
+fn system_users_are_the_people_in_passwd() {
+    let dir = tempfile::tempdir().unwrap();
+    let postfix = dir.path().join("postfix");
+    fs::create_dir(&postfix).unwrap();
+    fs::write(postfix.join("main.cf"), "myhostname = mx.a.test\nmydestination = a.test\n").unwrap();
+    fs::write(dir.path().join("passwd"), "bin:x:2:2::/bin:\nAnn:x:1000:1::/home/ann:\n").unwrap();
+    let users = translate(Some(postfix.as_path()), None).unwrap().site.system_users();
+    assert_eq!(Vec::from_iter(users), [Address::parse("ann@a.test").unwrap()]);
+}

@@ -7,12 +7,14 @@
 //!
 //! - `server`: a back end's LMTP or SMTP server, and connections to it.
 //! - `verification`: asks the server whether a recipient exists.
+//! - `seen_users`: remembers existing recipients who have no account.
 //! - `session`: sends queued messages.
 //! - `relay_denials`: remembers servers that do not accept a domain.
 //! - `loops`: detects mail that a back end has sent back.
 
 mod loops;
 mod relay_denials;
+mod seen_users;
 mod server;
 mod session;
 mod verification;
@@ -28,7 +30,10 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain, LocalPart};
 
 pub use self::{
-    loops::was_routed_to, relay_denials::RelayDenial, verification::VerifiedResolution,
+    loops::was_routed_to,
+    relay_denials::RelayDenial,
+    seen_users::{forget_backend_users, record_backend_user, seen_backend_users},
+    verification::VerifiedResolution,
 };
 use self::{relay_denials::RelayDenials, server::DeliveryServer, verification::VerificationCache};
 use crate::{DeliveryDiagnostic, SmtpTransport};

@@ -19,7 +19,8 @@ use mailrook_types::{Address, Domain};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    BackendTarget, BackendTransport, relay_denials::RelayDenials, server::ConnectionOptions,
+    BackendTarget, BackendTransport, record_backend_user, relay_denials::RelayDenials,
+    server::ConnectionOptions,
 };
 use crate::TransportConnection as _;
 
@@ -99,9 +100,16 @@ impl BackendTransport {
         if accepted.is_some_and(|accepted| accepted.elapsed() < REFRESH_AFTER) {
             return Some(true);
         }
+        let may_migrate = recipient.account.is_none() && server.backend.takes_logins();
         let probe = self.verified.probe(key, target, self.denials.clone());
-        let verdict = timeout(WAIT_MAX, probe).await;
-        verdict.ok().flatten().or(accepted.map(|_| true))
+        let verdict = timeout(WAIT_MAX, probe).await.ok().flatten();
+        if may_migrate
+            && verdict == Some(true)
+            && let Err(error) = record_backend_user(&*self.directory, &recipient.address).await
+        {
+            tracing::debug!(%error, "cannot record a user of a back end");
+        }
+        verdict.or(accepted.map(|_| true))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Defers the unknown recipients of domains that `mailrook apply` is adding.
+//! Defers the unknown recipients of domains that `mailrook apply` or a migration is adding.
 
 use mailrook_sender::unfinished_domains;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};

@@ -36,6 +36,28 @@ pub(super) fn compare(old: &Site, here: &Directory, findings: &mut Findings) {
     compare_senders(old, here, findings);
 }
 
+/// Reports the Unix users who have neither an account nor an alias here.
+pub(super) fn compare_system_users(
+    users: &BTreeSet<Address>,
+    old: &Site,
+    here: &Directory,
+    findings: &mut Findings,
+) {
+    for user in users {
+        if here.has(user) || old.aliases.contains_key(user) || old.mailboxes.contains(user) {
+            continue;
+        }
+        // Beside virtual users, a login in the machine's own domain is rarely meant for mail.
+        let is_used =
+            old.mailboxes.is_empty() || here.accounts.iter().any(|it| it.domain == user.domain);
+        let bounces = is_used && here.recipients(user, old).is_empty();
+        let topic = if bounces { Topic::Bounces } else { Topic::Recipients };
+        let text =
+            "a system user with no account here; run `mailrook account import` or `alias add`";
+        findings.add(topic, user, text);
+    }
+}
+
 fn at(local: &str, domain: &Domain) -> Option<Address> {
     Address::parse(&format!("{local}@{domain}")).ok()
 }

@@ -85,6 +85,10 @@ impl Findings {
         text
     }
 
+    pub(super) fn has_bounces(&self) -> bool {
+        self.0.keys().any(|(topic, _)| *topic == Topic::Bounces)
+    }
+
     /// Fails while mail would bounce, or if an account could not be checked.
     pub(super) fn result(&self) -> Result<(), CliError> {
         let why = match self.0.keys().next() {

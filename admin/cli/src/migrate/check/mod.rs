@@ -1,4 +1,5 @@
-//! `mailrook migrate check`: compares the old site with this cluster, and changes nothing.
+//! `mailrook migrate check`: compares the old site with this cluster. Its only change is to defer
+//! unknown recipients for as long as mail would bounce.
 
 mod accounts;
 mod addresses;
@@ -15,7 +16,8 @@ use mailrook_admin_api::{
     AdminClient, AdminRequest, MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationExceptions,
     ScriptOwner,
 };
-use mailrook_migrate_config::{HomeFiles, NoteKind, Translation, translate};
+use mailrook_migrate_config::{HomeFiles, NoteKind, Site, Translation, translate};
+use mailrook_types::Domain;
 
 use self::{
     directory::Directory,
@@ -41,8 +43,9 @@ pub struct Arguments {
 pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     let (postfix, dovecot) = (arguments.postfix.as_deref(), arguments.dovecot.as_deref());
     let old = translate(postfix, dovecot).map_err(CliError::Refused)?;
+    let (selection, has_postfix) = (&arguments.selection, postfix.is_some());
     let mut findings =
-        context.ask_all(|client| check(&old, &arguments.selection, client, context))?;
+        context.ask_all(|client| check(&old, has_postfix, selection, client, context))?;
     if postfix.is_none() {
         let text = "pass --postfix, or compare `mailrook alias list` with the old server";
         findings.add(Topic::NotChecked, "aliases, forwarding and send-as rights", text);
@@ -57,6 +60,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
 
 async fn check(
     old: &Translation,
+    has_postfix: bool,
     selection: &Selection,
     client: AdminClient,
     context: &Context,
@@ -64,6 +68,16 @@ async fn check(
     let mut findings = Findings::default();
     let here = Directory::fetch(&client, &old.site).await?;
     addresses::compare(&old.site, &here, &mut findings);
+    addresses::compare_system_users(&old.site.system_users(), &old.site, &here, &mut findings);
+    if has_postfix {
+        let domains = domains_to_mark(&old.site, &here, findings.has_bounces());
+        let call = AdminRequest::apply_mark(domains, findings.has_bounces());
+        if let Err(error) = client.send(call).await {
+            context
+                .output
+                .warn(&format!("cannot change the deferral of unknown recipients: {error}"));
+        }
+    }
     check_settings(old, &client, &mut findings).await?;
     let backends = client.send(AdminRequest::backend_list()).await?;
     let has_pop3 = backends.iter().any(|backend| backend.pop3.is_some());
@@ -93,6 +107,18 @@ async fn check(
     }
     accounts::summarize(&checks, &mut findings);
     Ok(findings)
+}
+
+/// Returns the domains whose deferral starts or ends. A passed check also covers the domains that
+/// `backend add` has marked although they take no part in a migration.
+fn domains_to_mark(old: &Site, here: &Directory, has_bounces: bool) -> Vec<Domain> {
+    let mut domains = old.domains.clone();
+    domains.extend(old.alias_domains.keys().cloned());
+    if !has_bounces {
+        let migrating = BTreeSet::from_iter(here.at_backends.iter().map(|user| &user.domain));
+        domains.extend(here.domains.keys().filter(|it| !migrating.contains(it)).cloned());
+    }
+    Vec::from_iter(domains)
 }
 
 fn report_homes(found: HomeFiles, findings: &mut Findings) {

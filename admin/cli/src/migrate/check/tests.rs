@@ -151,3 +151,15 @@ fn check_names_unassigned_mailboxes_and_suspect_tables() {
         old.suspect_tables.push(pipe("virtual"));
     });
 }
+
+#[test]
+fn check_fails_for_a_system_user_without_an_account() {
+    let ((old, here), mut findings) = (sites(), Findings::default());
+    let users = ["ann", "info", "joe"].map(user).into();
+    addresses::compare_system_users(&users, &old, &here, &mut findings);
+    assert!(findings.to_text().contains("\n  joe@a.test: a system user"));
+
+    let here = Directory { domains: [(domain("a.test"), Fallback::Reject)].into(), ..here };
+    addresses::compare_system_users(&users, &old, &here, &mut findings);
+    assert!(findings.has_bounces());
+}

@@ -451,3 +451,17 @@ async fn spam_reaches_a_back_end_with_one_spam_flag() {
         assert_eq!(world.lines(&["X-Spam-Flag"]).len(), flags);
     }
 }
+
+#[tokio::test]
+async fn verified_user_without_an_account_is_recorded() {
+    let world = World::new().await;
+    world.host(1, saying(&[])).await;
+    let mut old = backend(&world, DeliveryProtocol::Lmtp);
+    old.imap = old.delivery.as_ref().map(|delivery| delivery.endpoint.clone());
+    let site = Site::new(&world, old).await;
+    for user in ["alice@example.test", "carol@example.test"] {
+        assert_eq!(site.verify(user).await, "accepted");
+    }
+    let seen = crate::seen_backend_users(&site.store, &domain("example.test")).await.unwrap();
+    assert_eq!(Vec::from_iter(seen), [address("carol@example.test")]);
+}
