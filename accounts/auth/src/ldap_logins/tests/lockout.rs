@@ -93,7 +93,19 @@ async fn without_a_limit_guesses_do_not_delay_the_first_login() {
     site.settings.failed_binds_max = 0;
     let nodes = [site.node()];
     spray(&nodes, 0).await;
+    assert_eq!(site.source.failed_binds(), 6);
     assert_eq!(nodes[0].log_in("first").await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn untried_password_is_deferred_on_the_users_own_network() {
+    let site = Site::new().await;
+    let nodes = [site.node()];
+    assert_eq!(nodes[0].log_in("first").await, Ok(()));
+    spray(&nodes, 0).await;
+    assert_eq!(nodes[0].log_in("typo").await, Err(Credentials));
+    assert_eq!(nodes[0].log_in("second").await, Err(Unavailable));
+    assert_eq!(site.source.failed_binds(), 4);
 }
 
 #[tokio::test(start_paused = true)]
