@@ -50,7 +50,7 @@ pub(crate) async fn apply_envelope_changes(
         authentication: &instructions.authentication,
         stays_here: instructions.forwarding_refusal.as_ref(),
     };
-    let (mut is_removed, mut is_missed) = (false, false);
+    let (mut is_removed, mut is_missed, mut is_full) = (false, false, false);
     for change in wanted {
         match change {
             RecipientChange::Remove(address) => {
@@ -68,23 +68,20 @@ pub(crate) async fn apply_envelope_changes(
                         }
                         rcpts.push(added);
                     }
-                    // The recipient cannot be resolved now, or is full and there is no queue.
-                    Err(reply)
-                        if reply.code == ReplyCode::LocalError451
-                            || reply.enhanced == Some(EnhancedCode::MAILBOX_FULL) =>
-                    {
-                        return Err(reply);
-                    }
+                    // The recipient cannot be resolved now.
+                    Err(reply) if reply.code == ReplyCode::LocalError451 => return Err(reply),
                     Err(reply) => {
                         count(&context.shared.metrics.additions_missed);
                         warn!(mail = id, %address, %reply, "cannot deliver to a recipient that a filter added");
                         is_missed = true;
+                        // There is no queue. This reply may be permanent, and names the recipient.
+                        is_full |= reply.enhanced == Some(EnhancedCode::MAILBOX_FULL);
                     }
                 }
             }
         }
     }
-    match is_removed && is_missed {
+    match is_full || (is_removed && is_missed) {
         false => Ok(()),
         true => Err(SmtpReply::new(
             ReplyCode::LocalError451,

@@ -213,6 +213,14 @@ async fn copy_for_a_full_added_recipient_is_queued() {
 }
 
 #[tokio::test]
+async fn full_added_recipient_only_defers_mail_without_a_queue() {
+    let rig = Rig::with_filter(Arc::new(Sorter), |_| {}).await;
+    let text = format!("+small@example.test\n{}", "x".repeat(1_000));
+    client(&rig).await.message(ONE, &text, "451 4.3.0").await;
+    assert_eq!(rig.count(ONE).await, 0);
+}
+
+#[tokio::test]
 async fn a_group_is_added_also_while_a_member_has_no_room() {
     let rig = rig().await;
     let text = format!("+staff@example.test\n{}", "x".repeat(1_000));
