@@ -2,8 +2,8 @@
 //!
 //! An import may be repeated at any time, also after users have moved. It therefore never enables
 //! an account, changes which server hosts it, or replaces a password that was set or has been used
-//! in this cluster. The exception is a new account, such as that of `mailrook setup`, which an import
-//! for a back end adopts.
+//! in this cluster. The exception is an unused account, such as that of `mailrook setup`, which an
+//! import for a back end adopts.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use mailrook_admin_api::{
     AdminReply, FIRST_PASSWORD, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult,
     ImportedAccount, ImportedSecret,
 };
-use mailrook_auth::{import_hash, import_password, is_scram_in_use};
+use mailrook_auth::{account_logins, import_hash, import_password, is_scram_in_use};
 use mailrook_disablement::DisabledBy;
 use mailrook_domains::domain_controls::{DomainLimits, domain_limits};
 use mailrook_store_api::{
@@ -33,9 +33,6 @@ use super::{
 /// Number of accounts imported concurrently: enough to batch their Raft log writes, while leaving
 /// room for logins in the hashing pool.
 const CONCURRENCY: usize = 8;
-
-/// Number of messages from which an account counts as in use here, and is not adopted.
-const IN_USE_MESSAGES_MIN: u64 = 20;
 
 /// Note on the first imported hash of a request, if SCRAM stays on for the clients that use it.
 const SCRAM_NOTE: &str = "no imported hash works with SCRAM, which clients here use: if those of \
@@ -238,8 +235,8 @@ impl RequestHandler {
         Ok(plan)
     }
 
-    /// Assigns a new account to the row's back end, with the password that its clients use there.
-    /// Returns false if the account has ever been assigned, or is in use here.
+    /// Assigns an unused account to the row's back end, with the password that its clients use there.
+    /// Returns false if the account has ever been assigned, has mail, or has been logged in to.
     async fn plan_adoption(
         &self,
         account: &ImportedAccount,
@@ -250,7 +247,8 @@ impl RequestHandler {
             return Ok(false);
         };
         let messages = self.mailstore.quota(record.id).await?.map_or(0, |usage| usage.messages);
-        if messages >= IN_USE_MESSAGES_MIN {
+        // A POP3 user's account is usually empty, and nobody logs in to a shared one.
+        if messages > 0 || !account_logins(&*self.tables, record.id).await?.last.is_empty() {
             return Ok(false);
         }
         if self.directory.backend(&backend).await?.is_none() {
@@ -260,9 +258,6 @@ impl RequestHandler {
         let home =
             AccountHome::Backend(ExternalHome { backend, login: account.backend_login.clone() });
         plan.change(&note, MetaCommand::SetHome { account: record.id, epoch_before: 0, home });
-        if messages > 0 {
-            plan.note("its mail here returns at the cutover, in \"Removed during migration\"");
-        }
         if let Some(password) = &account.password
             && record.ldap_id().is_none()
         {

@@ -11,8 +11,8 @@ use super::request_handler::{AdminError, AdminResult, RequestHandler};
 /// Number of domains up to which a site may be one that `mailrook setup` has just created.
 const NEW_SITE_DOMAINS_MAX: u32 = 5;
 
-/// Number of a domain's accounts among which one at a back end is looked for.
-const ACCOUNTS_SAMPLE: u32 = 100;
+/// Number of accounts from which a domain counts as working, whatever their homes.
+const WORKING_ACCOUNTS_MIN: u32 = 100;
 
 impl RequestHandler {
     pub(super) async fn handle_migration(&self, request: AdminRequest) -> AdminResult {
@@ -22,13 +22,15 @@ impl RequestHandler {
     }
 
     /// Defers the unknown recipients of the domains whose migration begins, until `migrate check`
-    /// finds that no mail would bounce. A domain with accounts at a back end has begun earlier.
+    /// finds that no mail would bounce. It has begun earlier if an account has ever been assigned.
     pub(super) async fn defer_until_checked(&self, domains: Vec<Domain>) -> Result<(), AdminError> {
         let mut beginning = Vec::new();
         for domain in domains {
             let accounts =
-                self.account_records(Some(domain.clone()), None, ACCOUNTS_SAMPLE).await?;
-            if accounts.iter().all(|account| account.home.is_here()) {
+                self.account_records(Some(domain.clone()), None, WORKING_ACCOUNTS_MIN).await?;
+            if accounts.len() < WORKING_ACCOUNTS_MIN as usize
+                && accounts.iter().all(|account| account.home_epoch == 0)
+            {
                 beginning.push(domain);
             }
         }

@@ -28,6 +28,12 @@ impl Pass<'_> {
         let Some(limit) = read_limit(self.stores, self.account).await? else {
             return Ok(());
         };
+        // The retained mail takes up the allowance that an earlier attempt has granted.
+        let extra = Allowance::read(&*self.stores.directory, self.account).await?;
+        let limit = QuotaLimit {
+            storage_bytes: limit.storage_bytes.map(|max| max.saturating_sub(extra.storage_bytes)),
+            messages: limit.messages.map(|max| max.saturating_sub(extra.messages)),
+        };
         let mut folders = self.mail.folders().await?.folders;
         folders.retain(|folder| !is_retained(&folder.name));
         if fills(limit, folders.iter().map(|it| (it.size_bytes, it.messages))) {

@@ -1,11 +1,18 @@
 //! External back ends, and the homes of accounts.
 
+use std::sync::Arc;
+
 use mailrook_admin_api::AdminClient;
+use mailrook_auth::LoginRecord;
 use mailrook_migrate_mailbox::AccountMail;
-use mailrook_sender::{record_backend_user, unfinished_domains};
+use mailrook_sender::{mark_domains, record_backend_user, unfinished_domains};
+use mailrook_shared_state::{Change, Codec, Table, table_ids::LOGIN_HISTORY};
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, MailstoreCalls, meta::RecipientResolution, shard::adoption_query,
+    AccountDirectory, AppendRequest, Mailstore, MailstoreCalls, PreparedMessage,
+    meta::RecipientResolution,
+    shard::{MailboxRef, adoption_query},
 };
+use mailrook_types::{Flags, MailboxName, Timestamp};
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};
 
@@ -151,8 +158,45 @@ async fn import_adopts_a_new_account_but_not_one_that_has_moved_here() {
     let reply = server.ask(import(Some("old"))).await.to_string();
     assert!(reply.contains("assigned to back end old"), "{reply}");
     server.ask(json!({"command": "account-home", "address": "u@a.test"})).await;
+    let deferring = unfinished_domains(&server.twin).await.unwrap();
+    assert_eq!(deferring.len(), 1);
+    mark_domains(&server.twin, &deferring, false).await.unwrap();
     let reply = server.ask(import(Some("old"))).await.to_string();
     assert!(reply.contains("mailrook backend assign"), "{reply}");
+    assert!(unfinished_domains(&server.twin).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn import_adopts_no_account_that_has_mail_or_a_login() {
+    for has_mail in [true, false] {
+        let server = start();
+        server.ask(add(json!({"imap": imap("old.test")}))).await;
+        let domain = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
+        server.ask(domain).await;
+        let user = mailrook_types::Address::parse("u@a.test").unwrap();
+        server.ask(json!({"command": "account-add", "address": user})).await;
+        let id = server.twin.account_by_address(&user).await.unwrap().unwrap().id;
+        if has_mail {
+            let message = Arc::new(PreparedMessage::new(b"Subject: a\r\n\r\n").unwrap());
+            let append = AppendRequest {
+                mailbox: MailboxRef::Name(MailboxName::parse("INBOX").unwrap()),
+                messages: vec![(message, Flags::default(), Timestamp(0))],
+            };
+            let store = &server.handler.mailstore;
+            let mut sequence = store.open_operation_sequence().await.unwrap();
+            store.append(&mut sequence, id, append).await.unwrap().unwrap();
+        } else {
+            let (protocol, detail) = ("pop3".to_owned(), String::new());
+            let key = [id.0.to_be_bytes().as_slice(), protocol.as_bytes()].concat();
+            let login = LoginRecord { at: Timestamp(0), protocol, client: None, detail, count: 1 };
+            let logins: Table<Vec<LoginRecord>> = Table::new(LOGIN_HISTORY, Codec::VERSIONED);
+            let put = logins.put(&key, &vec![login], None);
+            Change::apply_all(&server.twin, vec![put]).await.unwrap();
+        }
+        let accounts = json!([{"address": user, "backend": "old"}]);
+        let reply = server.ask(json!({"command": "account-import", "accounts": accounts})).await;
+        assert!(reply.to_string().contains("stays in this cluster"), "{reply}");
+    }
 }
 
 #[tokio::test]

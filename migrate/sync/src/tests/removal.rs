@@ -215,6 +215,23 @@ async fn retained_mail_is_exempt_from_the_quota_until_it_is_purged() {
 }
 
 #[tokio::test]
+async fn allowance_hides_no_full_quota_from_the_next_cutover() {
+    let server = MockServer::microsoft365().await;
+    let id = add(&server, &["INBOX"], 1);
+    add(&server, &["INBOX"], 2);
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    server.account(USER, |account| account.remove(id));
+    let address = Address::parse(USER).unwrap();
+    let quota = MetaCommand::SetQuota { address, storage_bytes: None, messages: Some(1) };
+    rig.cluster.command(quota).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(worker.final_delta().await.unwrap().failed, 1);
+    }
+}
+
+#[tokio::test]
 async fn mail_from_before_the_migration_is_never_purged() {
     let server = MockServer::microsoft365().await;
     add(&server, &["INBOX"], 1);
