@@ -74,7 +74,7 @@ pub struct QueuedJobInfo {
     pub next_try: Option<String>,
     /// Time until the next attempt; `None` if it is already due.
     pub next_try_in_ms: Option<u64>,
-    /// Number of delivery attempts so far.
+    /// Number of times that the job was deferred, after an attempt or without one, or has failed.
     pub tries: u32,
 }
 

@@ -10,8 +10,8 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
 use mailrook_admin_api::{
-    AdminClient, AdminRequest, DeliveryState, QueueEntryName, QueueOrLogName, QueuedJobInfo,
-    QueuedMessageInfo, QueuedMessageName, format_duration_ms,
+    AdminClient, AdminRequest, DeliveryState, HoldReason, QueueEntryName, QueueOrLogName,
+    QueuedJobInfo, QueuedMessageInfo, QueuedMessageName, format_duration_ms,
 };
 use serde_json::{Value, json};
 
@@ -126,9 +126,11 @@ fn text(message: &QueuedMessageInfo) -> String {
 }
 
 fn job_text(job: &QueuedJobInfo) -> String {
+    let has_failed = job.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Undeliverable);
     let tried = match job.tries {
+        _ if has_failed => "failed".to_owned(),
         0 => "not tried yet".to_owned(),
-        tries => format!("tried {}", counted(tries.into(), "time", "times")),
+        tries => format!("deferred {}", counted(tries.into(), "time", "times")),
     };
     let next = match next_try(job).as_str() {
         "held" => "held".to_owned(),
@@ -255,8 +257,6 @@ fn at_fault(path: &Path, error: &io::Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_admin_api::HoldReason;
-
     use super::{
         super::list::tests::{held, job},
         *,
@@ -300,6 +300,7 @@ mod tests {
         assert!(!by_rule.contains("xpires"), "{by_rule}");
         let undeliverable = shown(HoldReason::Undeliverable);
         assert!(undeliverable.contains("expires 2026-03-31"), "{undeliverable}");
+        assert!(undeliverable.contains(": failed, held"), "{undeliverable}");
         assert!(!undeliverable.contains("2026-03-06"), "{undeliverable}");
     }
 
@@ -316,7 +317,7 @@ mod tests {
              Received    2026-03-01T08:00:00Z, 2h ago\n\
              Expires     2026-03-06T08:00:00Z\n\
              Requires    8BITMIME\n\
-             \n3-1f4a.0 to remote.test: tried 3 times, next in 12m\n  bob@remote.test\n    451 4.7.1 later\n"
+             \n3-1f4a.0 to remote.test: deferred 3 times, next in 12m\n  bob@remote.test\n    451 4.7.1 later\n"
         );
     }
 

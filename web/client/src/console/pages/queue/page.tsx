@@ -194,7 +194,9 @@ function QueuedMessage({ id }: { id: string }) {
               columns={[
                 ...JOB_COLUMNS,
                 { title: "Hold", value: holdText },
-                countColumn("Attempts", (row: QueuedJobInfo) => row.tries),
+                countColumn("Deferrals", (row: QueuedJobInfo) =>
+                  row.hold?.reason === "undeliverable" ? Math.max(row.tries - 1, 0) : row.tries,
+                ),
                 timeColumn("Next attempt", (row: QueuedJobInfo) => row.next_try),
               ]}
               rows={message.jobs}
