@@ -155,6 +155,13 @@ impl ClusterPeers {
         foreign.collect()
     }
 
+    /// Seeds at which no node was found, each with the cause. Omits the addresses of peers, whose
+    /// links are reported anyway.
+    pub fn failed_seeds(&self) -> Vec<(String, String)> {
+        let (peers, failed) = (self.tls.peers(), self.book.failed_seeds().into_iter());
+        failed.filter(|(seed, _)| peers.iter().all(|peer| peer.address != *seed)).collect()
+    }
+
     fn trouble(&self, peer: &PeerStatus) -> Option<String> {
         match self.tls.foreign_cluster_at(peer) {
             Some(cluster) => Some(format!("that machine is in another cluster, {cluster:032x}")),

@@ -1,4 +1,5 @@
-//! Problems of membership: a foreign cluster at a member's address, and an unusable cluster secret.
+//! Problems of membership: a foreign cluster at a member's address, unreachable seeds, and an
+//! unusable cluster secret.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_cluster::LocalNode;
@@ -16,6 +17,19 @@ pub fn foreign_cluster_problems(store: &LocalNode) -> Vec<Finding> {
         finding.with_advice(advice).in_subsystem(Subsystem::Replica)
     });
     problems.collect()
+}
+
+/// Reports the seeds at which `node` finds no node while it searches for an unreachable one.
+pub fn seed_problem(node: &str, store: &LocalNode) -> Option<Finding> {
+    let failed = store.peers.as_ref()?.failed_seeds().into_iter();
+    let failed = Vec::from_iter(failed.map(|(seed, cause)| format!("{seed} ({cause})")));
+    if failed.is_empty() {
+        return None;
+    }
+    let found = format!("{node} finds no node at these cluster.seeds: {}.", failed.join(", "));
+    let advice = "Start those nodes, or correct the addresses and restart.";
+    let finding = Finding::new(Severity::Warning, "node", &node, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Replica))
 }
 
 /// Reports that `node` cannot admit other nodes by the cluster secret.

@@ -118,12 +118,13 @@ fn cluster_reforms_from_one_seed_per_node_after_all_addresses_change() {
     let nodes = &mut machines.nodes;
     nodes.iter_mut().for_each(Node::kill);
 
-    renumber(&nodes[0], ports[0], &[]);
+    renumber(&nodes[0], ports[0], &[ports[1]]);
     nodes[0].serve();
     wait_until(TIMEOUT, "the advice", || {
         let (_, printed, said) = nodes[0].run(&["status"]);
         let is_advised = printed.contains("`seeds` under [cluster]");
-        is_advised.then_some(()).ok_or(printed + &said)
+        let names_seed = printed.contains(&format!("cluster.seeds: {} (", address(ports[1])));
+        (is_advised && names_seed).then_some(()).ok_or(printed + &said)
     })
     .unwrap();
 
@@ -134,6 +135,7 @@ fn cluster_reforms_from_one_seed_per_node_after_all_addresses_change() {
     until_saved(&machines, "n4", ports[0]);
     let nodes = &mut machines.nodes;
     nodes.iter_mut().for_each(Node::kill);
+    renumber(&nodes[0], ports[0], &[]);
     renumber(&nodes[3], ports[3], &[]);
     renumber(&nodes[1], ports[1], &[ports[0]]);
     renumber(&nodes[2], ports[2], &[ports[1]]);

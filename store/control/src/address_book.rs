@@ -53,6 +53,8 @@ enum StoredAddressBook {
 #[derive(Debug)]
 pub(crate) struct AddressBook {
     pub(crate) path: PathBuf,
+    /// Cause of the last failed probe, by seed. It is not stored.
+    pub(crate) failed_seeds: Mutex<BTreeMap<String, String>>,
     /// Latest address claim of each peer. The lock is never held during disk writes.
     claims: Mutex<AddressClaims>,
     generations: Arc<PeerGenerations>,
@@ -84,6 +86,7 @@ impl AddressBook {
         };
         AddressBook {
             path,
+            failed_seeds: Mutex::default(),
             claims: Mutex::new(claims),
             generations,
             is_unsaved: AtomicBool::new(false),

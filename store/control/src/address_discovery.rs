@@ -112,10 +112,13 @@ impl AddressDiscovery {
             let peers = self.network.peers().into_iter();
             let (reached, lost): (Vec<_>, Vec<_>) =
                 peers.partition(|peer| peer.link == LinkState::Up);
+            let failed_seeds = &self.member_list.address_book().failed_seeds;
             if lost.is_empty() {
+                failed_seeds.lock().clear();
                 continue;
             }
             let candidates = self.candidates(&reached, &lost);
+            failed_seeds.lock().retain(|seed, _| candidates.contains(seed));
             let probes = take_turns(&candidates, round, PROBES_PER_ROUND);
             let probes: Vec<_> = probes.into_iter().map(|at| self.probe(at)).collect();
             let informant = take_turns(&reached, round, 1).pop().map(|peer| peer.node);
@@ -140,12 +143,17 @@ impl AddressDiscovery {
     }
 
     async fn probe(&self, address: &str) {
-        let Err(cause) = self.network.probe(address).await else {
+        let probed = self.network.probe(address).await;
+        // The network reports failures at the addresses that it dials.
+        let is_seed = self.seeds.iter().any(|seed| seed == address);
+        let failed_seeds = &self.member_list.address_book().failed_seeds;
+        let Some(cause) = probed.err().filter(|_| is_seed) else {
+            failed_seeds.lock().remove(address);
             return;
         };
-        // The network logs failures at the addresses that it dials.
+        failed_seeds.lock().insert(address.to_owned(), cause.to_string());
         static FAILED: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
-        if self.seeds.iter().any(|seed| seed == address) && FAILED.is_due() {
+        if FAILED.is_due() {
             tracing::warn!(address, %cause, "no node found at an address in cluster.seeds");
         }
     }

@@ -302,6 +302,11 @@ impl MemberList {
         nodes.members.get(&node).map(|known| known.name.clone())
     }
 
+    /// Seeds at which the search for an unreachable node has failed, each with the cause.
+    pub fn failed_seeds(&self) -> BTreeMap<String, String> {
+        self.address_book.failed_seeds.lock().clone()
+    }
+
     /// Addresses that the other nodes have advertised.
     pub(crate) fn address_book(&self) -> &AddressBook {
         &self.address_book

@@ -8,7 +8,7 @@ use mailrook_health::{
     failed_orders, failing_catch_up, foreign_cluster_problems, forwarder_problem, garbage_problems,
     job_problem, latency_problem, link_problems, logged_error_problem, memory_problems,
     missing_ldap_users, node_memory, refused_ldap_users, repair_problem, reverse_proxy_problem,
-    stalled_maintenance,
+    seed_problem, stalled_maintenance,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, PausedProvider, RelayDenial};
@@ -136,6 +136,7 @@ impl RunningServer {
         let agent = self.store.read().as_ref().map(|store| store.recovery.clone());
         problems.extend(agent.iter().flat_map(|agent| crate::server::recovery::problems(agent)));
         problems.extend(self.local_node().iter().flat_map(foreign_cluster_problems));
+        problems.extend(self.local_node().and_then(|store| seed_problem(&name, &store)));
         let secret =
             (self.store.read().as_ref()).and_then(|store| store.formation()?.secret_problem());
         problems.extend(secret.map(|cause| cluster_secret_problem(&name, &cause)));
