@@ -9,7 +9,7 @@ use mailrook_cluster::{
 };
 use mailrook_config::Config;
 use mailrook_control::{PeerService, call_peer};
-use mailrook_mailbox::{ChunkOwner, find_chunk_owners};
+use mailrook_mailbox::{ChunkOwner, are_chunks_obsolete, find_chunk_owners};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::AccountDirectory as _;
@@ -44,6 +44,8 @@ pub struct ScrubService {
 struct AffectedMail {
     chunk_keys: Vec<Vec<u8>>,
     messages: Vec<DamagedMessage>,
+    /// True if the chunks only await deletion, because their mail has moved or was deleted.
+    is_obsolete: bool,
     /// Time of the next lookup, since messages are copied, moved and deleted.
     expires: Instant,
 }
@@ -129,6 +131,9 @@ impl ScrubService {
             let damage = replica.damage.as_ref()?;
             let mail = affected.get(&replica.shard);
             let mail = mail.filter(|mail| mail.chunk_keys == damage.chunk_keys);
+            if !damage.has_file_damage && mail.is_some_and(|mail| mail.is_obsolete) {
+                return None;
+            }
             Some(ReplicaDamage {
                 shard: replica.shard.0,
                 cause: damage.cause.clone(),
@@ -201,10 +206,11 @@ impl ScrubService {
                     warn!(shard = %replica.shard, %cause, "cannot determine which messages the damaged chunks belong to");
                 }
                 let mut messages = Vec::new();
-                for owner in owners.unwrap_or_default() {
+                let (owners, is_obsolete) = owners.unwrap_or_default();
+                for owner in owners {
                     messages.push(with_address(store, owner).await);
                 }
-                let mail = AffectedMail { chunk_keys, messages, expires };
+                let mail = AffectedMail { chunk_keys, messages, is_obsolete, expires };
                 self.affected.lock().insert(replica.shard, mail);
             }
         }
@@ -221,18 +227,22 @@ fn pending_replicas(report: &ScrubReport) -> usize {
     report.replicas.iter().filter(|replica| replica.is_pending).count()
 }
 
+/// Returns the messages that contain the chunks, and a flag that is true if the chunks are obsolete.
 async fn chunk_owners(
     store: &LocalNode,
     shard: ShardId,
     chunk_keys: Vec<Vec<u8>>,
-) -> Result<Vec<ChunkOwner>, String> {
+) -> Result<(Vec<ChunkOwner>, bool), String> {
     let group = store.node.group(shard).ok_or("the replica no longer exists")?;
     let found = tokio::task::spawn_blocking(move || {
-        let mut owners = Ok(Vec::new());
+        let mut owners = Ok((Vec::new(), false));
         // This read bypasses the block cache, and does not stop the replica if it finds more
         // damage.
         let visited = group.visit_state_at_index(0, &mut |view, _| {
-            owners = find_chunk_owners(view, &chunk_keys, MESSAGES_MAX);
+            owners = find_chunk_owners(view, &chunk_keys, MESSAGES_MAX).and_then(|found| {
+                let is_obsolete = found.is_empty() && are_chunks_obsolete(view, &chunk_keys)?;
+                Ok((found, is_obsolete))
+            });
         });
         visited.map_err(|error| error.to_string())?;
         owners.map_err(|error| error.to_string())

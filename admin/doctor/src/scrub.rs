@@ -19,7 +19,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, scrub: &ScrubStatus) {
     for damage in &scrub.damage {
         let advice = match damage.messages.is_empty() {
             true => {
-                "Damage to moved or deleted mail needs no restore: the warning ends when that data \
+                "Damage to deleted mail needs no restore: the warning ends when that data \
                  is purged. If the cause names a table (.sst) or commands fail, and no replica is \
                  intact, run `mailrook recover --key backup.key`. Check the disk \
                  (dmesg, smartctl)."

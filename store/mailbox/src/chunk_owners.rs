@@ -9,7 +9,7 @@ use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
 use mailrook_types::{AccountId, BlobHash, MailboxId, UploadId};
 
 use crate::{
-    AccountMoveStage,
+    AccountMoveStage, body,
     field_reader::Damage,
     key::{self, account_table},
     part::PartList,
@@ -44,21 +44,61 @@ pub fn find_chunk_owners(
         hashes.extend(body_of_chunk(view, chunk_key)?);
     }
     let mut owners = Vec::new();
-    let mut start = vec![key::ACCOUNT];
+    let mut last = None;
     while !hashes.is_empty()
         && owners.len() < limit
-        && let Some(first) = first_keys(view, &start, &[key::ACCOUNT + 1], 1)?.pop()
+        && let Some(account) = account_after(view, last)?
     {
-        let id = first[1..].first_chunk();
-        let id = id.ok_or(Damage("an account key is truncated"))?;
-        let account = AccountId(u64::from_be_bytes(*id));
         let messages = messages_with_bodies(view, account, &hashes)?;
         if !messages.is_empty() && !has_left(view, account)? {
             owners.extend(locate(view, account, &messages, limit - owners.len())?);
         }
-        start = prefix_end(&key::account_prefix(account));
+        last = Some(account);
     }
     Ok(owners)
+}
+
+/// True if the chunks and parts only await deletion: nothing refers to their bodies, except the
+/// messages of accounts that have moved away.
+///
+/// # Errors
+/// Reading fails, or a record is damaged.
+pub fn are_chunks_obsolete(view: &dyn ReadView, chunk_keys: &[Vec<u8>]) -> Result<bool, KvError> {
+    let (mut hashes, mut references) = (BTreeSet::new(), 0);
+    let with_parts = chunks_with_parts(view, chunk_keys)?;
+    let chunks = chunk_keys.iter().filter(|chunk_key| !chunk_key.starts_with(&[key::PART]));
+    for chunk_key in chunks.chain(&with_parts) {
+        let Some(hash) = body_of_chunk(view, chunk_key)? else {
+            return Ok(false);
+        };
+        let Some(record) = body::find(view, &hash)? else {
+            return Ok(false);
+        };
+        if hashes.insert(hash) {
+            references += record.refs;
+        }
+    }
+    let (mut last, mut moved) = (None, 0);
+    while let Some(account) = account_after(view, last)? {
+        if has_left(view, account)? {
+            moved += messages_with_bodies(view, account, &hashes)?.len() as u64;
+        }
+        last = Some(account);
+    }
+    Ok(!hashes.is_empty() && moved == references)
+}
+
+/// Returns the next account that has data on this shard.
+fn account_after(
+    view: &dyn ReadView,
+    last: Option<AccountId>,
+) -> Result<Option<AccountId>, KvError> {
+    let start = last.map_or_else(|| vec![key::ACCOUNT], |id| prefix_end(&key::account_prefix(id)));
+    let Some(first) = first_keys(view, &start, &[key::ACCOUNT + 1], 1)?.pop() else {
+        return Ok(None);
+    };
+    let id = first[1..].first_chunk().ok_or(Damage("an account key is truncated"))?;
+    Ok(Some(AccountId(u64::from_be_bytes(*id))))
 }
 
 /// True if the account's data on this shard is the leftover of a move.
@@ -158,7 +198,7 @@ mod tests {
     use mailrook_kv::KvStore;
     use mailrook_types::{BlobHash, Timestamp, UploadId};
 
-    use super::{ChunkOwner, find_chunk_owners};
+    use super::{ChunkOwner, are_chunks_obsolete, find_chunk_owners};
     use crate::{
         AccountMoveCommand, AccountMoveStep, AccountOperation, BodyChunk, BodyChunkCodec,
         BodySource, MailboxRef, MoveFencingToken, ShardCommand, UploadChunkCommand, key,
@@ -209,6 +249,7 @@ mod tests {
             }));
             let owners = find_chunk_owners(&world.store.snapshot(), &chunks, 9);
             assert_eq!(owners.unwrap().len(), count);
+            assert_eq!(are_chunks_obsolete(&world.store.snapshot(), &chunks).unwrap(), count == 0);
         }
     }
 }

@@ -60,7 +60,7 @@ mod work_estimate;
 pub use body::load_body_range;
 pub use check::check_invariants;
 pub use chunk_condition::{ChunkCondition, inspect_chunk};
-pub use chunk_owners::{ChunkOwner, find_chunk_owners};
+pub use chunk_owners::{ChunkOwner, are_chunks_obsolete, find_chunk_owners};
 pub use chunk_remains::ChunkRemains;
 pub use digest::{account_digest, shard_digest};
 pub use digest_check::check_account_digests;

@@ -87,6 +87,8 @@ pub struct ScrubDamage {
     pub obstacle: &'static str,
     /// Keys of the body chunks that cannot be read.
     pub chunk_keys: Vec<Vec<u8>>,
+    /// True if more than these chunks is damaged.
+    pub has_file_damage: bool,
 }
 
 /// Scrubs all replicas on a node.
@@ -206,6 +208,7 @@ impl Scrubber {
                     cause,
                     obstacle: self.obstacle(&group.status(), &progress),
                     chunk_keys: record.chunks.iter().map(|chunk| chunk.key.clone()).collect(),
+                    has_file_damage: record.file_damage.is_some(),
                 }),
             }
         });
