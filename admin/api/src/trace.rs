@@ -126,7 +126,7 @@ pub struct TraceResult {
     pub messages: Vec<MessageTrace>,
     /// True if older messages match too.
     pub more: bool,
-    /// True if the search stopped at one of its limits, so that events may be missing.
+    /// True if the search stopped at a limit or omitted an unavailable shard, so that events may be missing.
     pub incomplete: bool,
     /// Number of events about accepted mail that went unrecorded in the hours searched.
     pub dropped_events: u64,

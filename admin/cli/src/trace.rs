@@ -170,7 +170,8 @@ fn trace_text(result: &TraceResult) -> String {
         parts.push("Older messages match too: raise --limit, or use --until.".to_owned());
     }
     if result.incomplete {
-        let text = "The search is incomplete: narrow it with --since, --until or --limit.";
+        let text = "The search is incomplete: narrow it with --since, --until or --limit, or \
+                    check `mailrook status` for an unavailable shard.";
         parts.push(text.to_owned());
     }
     if result.dropped_events + result.dropped_refusals > 0 {

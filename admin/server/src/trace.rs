@@ -111,7 +111,8 @@ impl RequestHandler {
         let show = AdminRequest::queue_show(id);
         match Box::pin(self.handle_queue(show.request)).await {
             Ok(reply) => terms.push(show.decoder.decode(reply)?.log_id),
-            Err(AdminError::Refused(_)) => {}
+            // The search reports an unavailable shard.
+            Err(AdminError::Refused(_) | AdminError::Unavailable(_)) => {}
             Err(error) => return Err(error),
         }
         Ok(terms)

@@ -39,4 +39,10 @@ pub trait SharedTables: Send + Sync + 'static {
         keys: Range<Vec<u8>>,
         limit: u32,
     ) -> StoreFuture<'_, TablePage>;
+
+    /// Returns a view whose reads omit the entries of the shards that are unavailable now, or `None`
+    /// if all shards respond. It is for reports that say that they are incomplete.
+    fn available_part(&self) -> StoreFuture<'_, Option<Box<dyn SharedTables>>> {
+        Box::pin(async { Ok(None) })
+    }
 }

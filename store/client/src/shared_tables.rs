@@ -6,9 +6,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
+    time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::join_all, stream};
 use mailrook_mailbox::{
     CommandRefusal, ShardCommand, SharedTableCommand, SharedTableId, SharedTableOp,
     SharedTableReply, TablePage, TablePageBuilder,
@@ -20,6 +21,7 @@ use mailrook_mailbox::{
 use mailrook_meta::ShardSlotMap;
 use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture};
 use mailrook_types::{Feature, ShardId};
+use tokio::time::timeout;
 
 use crate::{
     StoreClient,
@@ -32,6 +34,9 @@ const SHARDS_AT_ONCE: usize = 16;
 /// Number of entries per prefix scan. Even a page of maximum-size entries fits in the 8 MiB limit
 /// of a message between nodes.
 const PREFIX_PAGE_ENTRIES: u32 = 16;
+
+/// Time after which [`SharedTables::available_part`] omits a shard.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Table, key and change of one entry.
 type TableUpdate = (SharedTableId, Vec<u8>, SharedTableOp);
@@ -105,6 +110,7 @@ impl StoreClient {
         &self,
         table: SharedTableId,
         key: Vec<u8>,
+        omitted: &[ShardId],
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let mut move_wait = self.begin_move_wait();
         let mut slots = self.slot_map().await?;
@@ -112,6 +118,9 @@ impl StoreClient {
         let call = shard_query::table_get(table, key);
         loop {
             let shard = slots.shard_of(slot);
+            if omitted.contains(&shard) {
+                return Ok(None);
+            }
             match self.inner.groups.read_shard(shard, &call).await? {
                 Ok(value) => return Ok(value),
                 Err(SlotNotHere) => slots = self.refresh_slot_map(&mut move_wait).await?,
@@ -124,11 +133,12 @@ impl StoreClient {
         table: SharedTableId,
         prefix: Vec<u8>,
         limit: u32,
+        omitted: &[ShardId],
     ) -> Result<Vec<KeyValue>, StoreError> {
         let mut move_wait = self.begin_move_wait();
         let mut slots = self.slot_map().await?;
         while !slots.has_moved() {
-            match self.scan_whole_shards(&slots, table, &prefix, limit).await? {
+            match self.scan_whole_shards(&slots, table, &prefix, limit, omitted).await? {
                 Some(found) => return Ok(found),
                 None => slots = self.refresh_slot_map(&mut move_wait).await?,
             }
@@ -136,6 +146,7 @@ impl StoreClient {
         let mut found = Vec::new();
         let mut left: Vec<u16> = slots.slots().map(|(slot, _)| slot).collect();
         loop {
+            left.retain(|slot| !omitted.contains(&slots.shard_of(*slot)));
             left = self.scan_slots(&slots, left, table, &prefix, limit, &mut found).await?;
             if left.is_empty() {
                 return Ok(found);
@@ -152,10 +163,14 @@ impl StoreClient {
         table: SharedTableId,
         prefix: &[u8],
         limit: u32,
+        omitted: &[ShardId],
     ) -> Result<Option<Vec<KeyValue>>, StoreError> {
         let call = shard_query::table_scan(table, prefix.to_vec(), None, limit);
         let mut queries = Vec::new();
         for shard in slots.shards() {
+            if omitted.contains(&shard) {
+                continue;
+            }
             queries.push(self.inner.groups.read_shard(shard, &call).boxed());
         }
         let mut answers = stream::iter(queries).buffered(SHARDS_AT_ONCE).boxed();
@@ -204,6 +219,7 @@ impl StoreClient {
         table: SharedTableId,
         keys: Range<Vec<u8>>,
         limit: u32,
+        omitted: &[ShardId],
     ) -> Result<TablePage, StoreError> {
         let has_ranges = self.is_enabled(Feature::TableRanges).await?;
         let mut move_wait = self.begin_move_wait();
@@ -211,6 +227,7 @@ impl StoreClient {
         let mut left: Vec<u16> = map.slots().map(|(slot, _)| slot).collect();
         let mut merged = TablePageBuilder::new(limit);
         loop {
+            left.retain(|slot| !omitted.contains(&map.shard_of(*slot)));
             let mut queries = Vec::new();
             for (shard, slots) in slots_by_shard(&map, std::mem::take(&mut left)) {
                 let scan =
@@ -230,6 +247,13 @@ impl StoreClient {
             }
             map = self.refresh_slot_map(&mut move_wait).await?;
         }
+    }
+
+    /// Returns the shard if it does not answer a read in time.
+    async fn probe_tables(&self, shard: ShardId) -> Option<ShardId> {
+        let call = shard_query::table_get(SharedTableId(0), Vec::new());
+        let answer = timeout(PROBE_TIMEOUT, self.inner.groups.read_shard(shard, &call)).await;
+        matches!(answer, Err(_) | Ok(Err(StoreError::Unavailable(_)))).then_some(shard)
     }
 }
 
@@ -325,7 +349,7 @@ impl SharedTables for StoreClient {
     }
 
     fn get(&self, table: SharedTableId, key: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>> {
-        self.get_now(table, key).boxed()
+        self.get_now(table, key, &[]).boxed()
     }
 
     fn scan(
@@ -334,7 +358,7 @@ impl SharedTables for StoreClient {
         prefix: Vec<u8>,
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
-        self.scan_now(table, prefix, limit).boxed()
+        self.scan_now(table, prefix, limit, &[]).boxed()
     }
 
     fn scan_descending(
@@ -343,6 +367,56 @@ impl SharedTables for StoreClient {
         keys: Range<Vec<u8>>,
         limit: u32,
     ) -> StoreFuture<'_, TablePage> {
-        self.scan_descending_now(table, keys, limit).boxed()
+        self.scan_descending_now(table, keys, limit, &[]).boxed()
+    }
+
+    fn available_part(&self) -> StoreFuture<'_, Option<Box<dyn SharedTables>>> {
+        Box::pin(async move {
+            let mut probes = Vec::new();
+            for shard in self.slot_map().await?.shards() {
+                probes.push(self.probe_tables(shard).boxed());
+            }
+            let omitted = Vec::from_iter(join_all(probes).await.into_iter().flatten());
+            if omitted.is_empty() {
+                return Ok(None);
+            }
+            let part: Box<dyn SharedTables> =
+                Box::new(PartialTables { client: self.clone(), omitted });
+            Ok(Some(part))
+        })
+    }
+}
+
+/// View of the tables whose reads omit some shards.
+struct PartialTables {
+    client: StoreClient,
+    omitted: Vec<ShardId>,
+}
+
+impl SharedTables for PartialTables {
+    fn update(&self, changes: Vec<TableUpdate>) -> StoreFuture<'_, Vec<SharedTableReply>> {
+        self.client.update_now(changes).boxed()
+    }
+
+    fn get(&self, table: SharedTableId, key: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>> {
+        self.client.get_now(table, key, &self.omitted).boxed()
+    }
+
+    fn scan(
+        &self,
+        table: SharedTableId,
+        prefix: Vec<u8>,
+        limit: u32,
+    ) -> StoreFuture<'_, Vec<KeyValue>> {
+        self.client.scan_now(table, prefix, limit, &self.omitted).boxed()
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        self.client.scan_descending_now(table, keys, limit, &self.omitted).boxed()
     }
 }

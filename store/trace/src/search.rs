@@ -60,7 +60,7 @@ pub struct SearchResult {
     pub messages: Vec<TracedMessage>,
     /// True if more messages match than the limit allows.
     pub has_more: bool,
-    /// True if the search reached one of its own limits, or encountered an unreadable segment.
+    /// True if the search reached one of its own limits, or omitted a shard or an unreadable segment.
     pub is_incomplete: bool,
     /// Numbers of events that were dropped in the hours searched, indexed by
     /// [`EventClass`](crate::EventClass).
@@ -93,7 +93,7 @@ struct Search<'a, 'o> {
 /// Finds the latest messages that match, each with its whole trace.
 ///
 /// # Errors
-/// Fails if any part of the tables is unavailable.
+/// Fails if the directory is unavailable, or a shard fails during the search.
 pub async fn search(
     tables: &dyn SharedTables,
     query: &TraceQuery,
@@ -106,7 +106,7 @@ pub async fn search(
 /// complete, not filtered. An address also finds the subaddresses that `owners` maps to it.
 ///
 /// # Errors
-/// Fails if any part of the tables is unavailable.
+/// Fails if the directory is unavailable, or a shard fails during the search.
 pub async fn search_visible(
     tables: &dyn SharedTables,
     query: &TraceQuery,
@@ -114,14 +114,15 @@ pub async fn search_visible(
     owners: &SubaddressOwners<'_>,
 ) -> Result<SearchResult, StoreError> {
     let now = Timestamp::now();
+    let part = tables.available_part().await?;
     let mut search = Search {
-        tables,
+        tables: part.as_deref().unwrap_or(tables),
         visible,
         owners,
         pending: Vec::new(),
         oldest: before(now, Duration::from_secs(86_400) * RETENTION_DAYS_MAX + TIME_MARGIN),
         newest: now.saturating_add(TIME_MARGIN),
-        result: SearchResult::default(),
+        result: SearchResult { is_incomplete: part.is_some(), ..SearchResult::default() },
     };
     let since = query.since.unwrap_or(search.oldest).max(search.oldest);
     let until = query.until.unwrap_or(search.newest);

@@ -31,6 +31,8 @@ struct Counted {
     store: MemoryCluster,
     updates: AtomicUsize,
     reads: AtomicUsize,
+    /// Tables of the available shards, if some are not.
+    part: Option<MemoryCluster>,
 }
 
 impl SharedTables for Counted {
@@ -66,6 +68,11 @@ impl SharedTables for Counted {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.store.scan_descending(table, keys, limit)
     }
+
+    fn available_part(&self) -> StoreFuture<'_, Option<Box<dyn SharedTables>>> {
+        let part = self.part.clone().map(|part| -> Box<dyn SharedTables> { Box::new(part) });
+        Box::pin(async move { Ok(part) })
+    }
 }
 
 fn tables() -> Arc<Counted> {
@@ -73,6 +80,7 @@ fn tables() -> Arc<Counted> {
         store: MemoryCluster::new(),
         updates: AtomicUsize::new(0),
         reads: AtomicUsize::new(0),
+        part: None,
     })
 }
 
@@ -381,4 +389,17 @@ async fn address_finds_the_subaddresses_that_it_owns() {
     };
     let found = search_visible(&*tables, &query("ann@a.test"), &Some, owners).await.unwrap();
     assert_eq!(Vec::from_iter(found.messages.iter().map(|found| &*found.id)), ["s.1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_reads_the_available_shards_and_is_incomplete() {
+    let available = tables();
+    let node = start("one", &available);
+    node.tracer().record(EventClass::Mail, received("s.1", "ann@a.test"));
+    settle().await;
+    let mut degraded = Arc::into_inner(tables()).unwrap();
+    degraded.store.set_reachable(false);
+    degraded.part = Some(available.store.clone());
+    let found = search(&degraded, &query("ann@a.test")).await.unwrap();
+    assert!(found.is_incomplete && found.messages.len() == 1);
 }

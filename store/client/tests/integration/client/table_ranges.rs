@@ -90,3 +90,41 @@ async fn scan_queries_all_shards_before_one_answers() {
     }
     node.shutdown().await;
 }
+
+/// Never answers a read of shard 1.
+struct FirstShardDown;
+
+impl Meddler for FirstShardDown {
+    fn read_barrier<'a>(
+        &'a self,
+        group: &'a dyn ConsensusGroup,
+    ) -> BoxFuture<'a, Result<(), GroupError>> {
+        match group.shard() {
+            ShardId(1) => std::future::pending().boxed(),
+            _ => group.read_barrier(),
+        }
+    }
+}
+
+#[tokio::test]
+async fn available_part_omits_a_silent_shard() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path()).await;
+    let client = meddled_client(&node, StoreClientOptions::default(), || Unchanged).await;
+    let table = SharedTableId(23);
+    let put = |key: u8| (table, vec![key], SharedTableOp::Put { value: vec![key], expires: None });
+    client.update((0..40).map(put).collect()).await.unwrap();
+    assert!(client.available_part().await.unwrap().is_none());
+
+    let client = meddled_client(&node, StoreClientOptions::default(), || FirstShardDown).await;
+    let part = client.available_part().await.unwrap().unwrap();
+    let found = part.scan(table, Vec::new(), 99).await.unwrap();
+    assert!((1..40).contains(&found.len()));
+    let page = part.scan_descending(table, vec![0]..vec![99], 99).await.unwrap();
+    assert_eq!(page.entries.len(), found.len());
+    for key in 0..40 {
+        let value = part.get(table, vec![key]).await.unwrap();
+        assert_eq!(value.is_some(), found.contains(&(vec![key], vec![key])));
+    }
+    node.shutdown().await;
+}

@@ -106,7 +106,7 @@ function Results({ text = "", query }: { text: string | undefined; query: URLSea
             lines={[
               retention_days === 0 && "Tracing is off, so new mail is not recorded.",
               more && "Older messages match too. Show more of them, or set an earlier end.",
-              incomplete && "The search is incomplete. Narrow its period.",
+              incomplete && "The search is incomplete. Narrow its period, or check for an unavailable shard.",
               dropped_events + dropped_refusals > 0 &&
                 `The trace lacks ${plural(dropped_refusals, "refusal")} and ${plural(dropped_events, "other event")} of this period, because of a flood or an outage.`,
             ]}
