@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
+use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, FORWARDING_SWEEP_TICK,
     HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK,
@@ -173,19 +174,25 @@ pub(super) fn start(
     }
 }
 
-/// Sweeps until it has succeeded once. `status` reports an unavailable shard by itself.
+/// Sweeps until it has succeeded once.
 async fn bind_subscriptions(
     admin: &RequestHandler,
     is_done: &mut bool,
-) -> Option<Result<(), StoreError>> {
+) -> Option<Result<(), AdminError>> {
     if *is_done {
         return None;
     }
-    *is_done = admin.bind_subscriptions().await.is_ok();
+    let result = admin.bind_subscriptions().await;
+    *is_done = result.is_ok();
     if !*is_done {
         sleep(RETRY).await;
     }
-    is_done.then_some(Ok(()))
+    unless_unavailable(result)
+}
+
+/// Hides a failure that `status` already reports as an unavailable shard.
+fn unless_unavailable(result: Result<(), AdminError>) -> Option<Result<(), AdminError>> {
+    (!matches!(result, Err(AdminError::Unavailable(_)))).then_some(result)
 }
 
 async fn check_quarantine(running: &RunningServer) -> std::io::Result<()> {
@@ -260,5 +267,17 @@ async fn complete_removals(client: &StoreClient) {
             () = client.wait_for_incomplete_removal() => {}
             () = sleep(EVERY) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AdminError, unless_unavailable};
+
+    #[test]
+    fn refused_sweep_is_a_failure_of_its_job() {
+        let refused = unless_unavailable(Err(AdminError::Refused("too large".to_owned())));
+        assert!(matches!(refused, Some(Err(_))));
+        assert!(unless_unavailable(Err(AdminError::Unavailable("no leader".to_owned()))).is_none());
     }
 }

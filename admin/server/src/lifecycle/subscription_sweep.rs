@@ -7,7 +7,7 @@ use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_namespaces::BindingWindow;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_sharing::subscriptions::SharedSubscriptions;
-use mailrook_store_api::meta::PolicySubject;
+use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{AccountId, Feature};
 
 use super::{address_holds::AddressHolds, forwardings::READ_TIMEOUT};
@@ -95,7 +95,7 @@ impl AddressHolds {
             let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
             for record in &records {
                 scopes.insert(PolicySubject::Domain(record.address.domain.clone()));
-                tasks.push((record.shard, Box::pin(self.bind_subscriptions_of(record.id))));
+                tasks.push((record.shard, Box::pin(self.bind_subscriptions_of(record))));
             }
             let results = run_on_shards(tasks, READ_TIMEOUT).await;
             failure = failure.or(results.into_iter().find_map(Result::err));
@@ -107,8 +107,15 @@ impl AddressHolds {
         failure.map_or(Ok(pages), Err)
     }
 
-    async fn bind_subscriptions_of(&self, user: AccountId) -> Result<(), AdminError> {
-        self.sieve.record_earlier_names(PolicySubject::Account(user)).await?;
+    async fn bind_subscriptions_of(&self, account: &AccountRecord) -> Result<(), AdminError> {
+        let (user, address) = (account.id, &account.address);
+        let recorded = self.sieve.record_earlier_names(PolicySubject::Account(user)).await;
+        recorded.map_err(|error| match AdminError::from(error) {
+            AdminError::Refused(why) => AdminError::Refused(format!(
+                "cannot bind the folder names in the scripts of {address}: {why}"
+            )),
+            other => other,
+        })?;
         let subscriptions = SharedSubscriptions {
             directory: &*self.directory,
             store: &*self.mailstore,
