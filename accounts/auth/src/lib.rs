@@ -106,7 +106,7 @@ pub use login::{
 };
 pub use login_confirmation::confirm_login;
 pub use login_history::{AccountLogins, LoginHistory, LoginRecord, account_logins};
-pub use master_login::MasterGrant;
+pub use master_login::{MasterGrant, has_lesser_password};
 pub use oidc::{SIGN_ON_TIMEOUT, SignOnFailure, SignOnReturn, SignOnSession, SingleSignOn};
 pub use pending_conversions::convert_passwords;
 pub use refused_login_log::{log_refused_login, log_refused_login_as};

@@ -109,7 +109,7 @@ async fn is_master(
 }
 
 /// True if a lesser role has set a password of the account, and the site has not locked it out since.
-async fn has_lesser_password(
+pub async fn has_lesser_password(
     account: AccountId,
     directory: &dyn AccountDirectory,
 ) -> Result<bool, StoreError> {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use mailrook_account_sync::service::has_synced_accounts;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_admin_server::{AccountBindings, BoundSetting, account_of_ldap_master};
+use mailrook_admin_server::{
+    AccountBindings, BoundSetting, account_of_ldap_master, has_lesser_password,
+};
 use mailrook_config::{AgreementScope, Config};
 use mailrook_domains::domain_controls::is_suspended;
 use mailrook_store_api::{
@@ -168,6 +170,9 @@ impl LoginSettings {
             Some(("its account is disabled", format!("account enable {address}")))
         } else if is_suspended(directory, &address.domain).await? {
             Some(("its domain is suspended", format!("domain resume {}", address.domain)))
+        } else if has_lesser_password(record.id, directory).await? {
+            let cause = "an administrator with fewer rights has set one of its passwords";
+            Some((cause, format!("account lockout {address}")))
         } else if !accepts_tokens && !record.credentials.iter().any(reads_mail) {
             let command = format!("account app-password add {address} --name master");
             Some(("it has no password for IMAP or POP3", command))
@@ -228,7 +233,9 @@ mod tests {
     use mailrook_domains::domain_controls::DomainSuspension;
     use mailrook_policies as policies;
     use mailrook_shared_state::{Change, Codec, Table, table_ids::LDAP_LOGIN_NAMES};
-    use mailrook_store_api::meta::{MetaCommand, MetaReply, NewAccount, PolicySubject};
+    use mailrook_store_api::meta::{
+        MetaCommand, MetaReply, NewAccount, PolicyChange, PolicyKey, PolicyKind, PolicySubject,
+    };
     use mailrook_store_memory::MemoryCluster;
     use mailrook_types::AccountId;
 
@@ -318,6 +325,12 @@ mod tests {
             change(&cluster, remedy).await;
         }
         assert_eq!(found(&cluster, masters).await, "");
+
+        let id = cluster.account_by_address(&user()).await.unwrap().unwrap().id;
+        let key = PolicyKey::of(PolicyKind::PASSWORD_SETTERS, PolicySubject::Account(id));
+        let value = Some(b"{}".to_vec());
+        change(&cluster, policy(PolicyChange { key, version_before: None, value })).await;
+        assert!(found(&cluster, masters).await.contains("account lockout u@a.test"));
     }
 
     #[tokio::test(start_paused = true)]

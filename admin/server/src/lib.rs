@@ -94,7 +94,9 @@ pub use journal::journal_backlog;
 pub use lifecycle::{
     AddressHolds, FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK, unfinished_renames,
 };
-pub use mailrook_auth::{AccountBindings, BoundSetting, account_of_ldap_master};
+pub use mailrook_auth::{
+    AccountBindings, BoundSetting, account_of_ldap_master, has_lesser_password,
+};
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use queue::{
