@@ -1,7 +1,7 @@
 //! Checks that keep a domain's administrators from undoing or evading what the site has set: its
 //! journals, holds, suspensions, enforced rules and quotas.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, slice};
 
 use mailrook_admin_api::{
     AdminReply, AdminRequest, DelegationRequest, LifecycleRequest, LimitSetting, Permission,
@@ -27,8 +27,8 @@ type CheckResult = Result<(), AdminError>;
 const UNITS: [&str; 2] = ["bytes", "messages"];
 
 impl ScopedHandler<'_> {
-    /// Refuses a removal or a rename that would free an account, or its address, from a journal,
-    /// a hold, a disable, a suspension or an enforced rule of the site.
+    /// Refuses a removal, a rename or a change of an alias that would free an account, or its
+    /// address, from a journal, a hold, a disable, a suspension or an enforced rule of the site.
     pub(super) async fn check_site_controls(&self, request: &AdminRequest) -> CheckResult {
         let (address, to, verb) = match request {
             AdminRequest::AccountRemove { address, .. } => (address, None, "removing"),
@@ -38,6 +38,12 @@ impl ScopedHandler<'_> {
             }
             AdminRequest::Lifecycle(LifecycleRequest::AddressRelease { address }) => {
                 return self.check_release(address).await;
+            }
+            AdminRequest::AliasAdd { address, .. } => {
+                return self.check_alias(address, vec![address.clone()]).await;
+            }
+            AdminRequest::AliasRemove { address, .. } => {
+                return self.check_alias(address, self.former_addresses_via(address).await?).await;
             }
             _ => return Ok(()),
         };
@@ -137,6 +143,44 @@ impl ScopedHandler<'_> {
                 return Err(denial(Permission::Site, &format!("releasing {address}")));
             }
         }
+        match self.carries_enforced_rule(address).await? {
+            true => Err(denial(Permission::Site, &format!("releasing {address}"))),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses to change an alias if an enforced rule covers an account through one of the `affected`
+    /// addresses. The rule would end once that address led to somebody else.
+    async fn check_alias(&self, alias: &Address, affected: Vec<Address>) -> CheckResult {
+        for address in &affected {
+            if self.carries_enforced_rule(address).await? {
+                return Err(denial(Permission::Site, &format!("changing the alias {alias}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the former addresses that lead to their accounts through an alias, or are that alias.
+    async fn former_addresses_via(&self, alias: &Address) -> Result<Vec<Address>, AdminError> {
+        let (directory, holds) = (&*self.handler.directory, self.handler.address_holds());
+        let alias = directory.canonical_address(alias).await?.to_lowercase();
+        let reached = holds.recipients(slice::from_ref(&alias)).await?.accounts;
+        let mut found = Vec::new();
+        for record in holds.former_addresses().await? {
+            if matches!(record.key.owner, PolicySubject::Account(id) if reached.contains(&id)) {
+                let former = directory.canonical_address(&record.value.address).await?;
+                let path = directory.traversed_aliases(&former).await?;
+                if path.iter().any(|via| via.to_lowercase() == alias) {
+                    found.push(former);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// True if an enforced rule may cover an account only because this is its former address.
+    async fn carries_enforced_rule(&self, address: &Address) -> Result<bool, AdminError> {
+        let names = self.handler.address_in_all_domains(address).await?;
         for record in self.handler.address_holds().former_addresses().await? {
             if let PolicySubject::Account(id) = record.key.owner
                 && names.contains(&record.value.address)
@@ -144,10 +188,10 @@ impl ScopedHandler<'_> {
                 && names.iter().any(|name| name.domain == account.address.domain)
                 && self.changes_enforced_rules(address, &account.address).await?
             {
-                return Err(denial(Permission::Site, &format!("releasing {address}")));
+                return Ok(true);
             }
         }
-        Ok(())
+        Ok(false)
     }
 
     /// True if an enforced rule matches only one of two addresses. Gaining a rule counts too,

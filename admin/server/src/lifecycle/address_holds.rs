@@ -279,7 +279,7 @@ impl AddressHolds {
         Ok(aliases.iter().any(|alias| alias.to_lowercase() == address))
     }
 
-    pub(super) async fn recipients(
+    pub(crate) async fn recipients(
         &self,
         addresses: &[Address],
     ) -> Result<FormerOwner, StoreError> {

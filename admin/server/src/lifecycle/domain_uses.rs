@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use mailrook_former_addresses::FormerIndex;
 use mailrook_policies as policies;
-use mailrook_rules::{AliasSenders, Rule};
+use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
 use mailrook_sender::SenderRelay;
 use mailrook_store_api::meta::PolicySubject;
-use mailrook_types::Domain;
+use mailrook_types::{Address, Domain, Timestamp};
 
 use crate::request_handler::{AdminError, RequestHandler};
 
@@ -59,6 +60,46 @@ impl RequestHandler {
             lines.push(format!("and {more} more"));
         }
         Ok(lines)
+    }
+
+    /// Describes the rules that cover accounts through addresses that they had in the alias domain
+    /// `alias`. Its removal would end them, even those that name the primary domain.
+    pub(super) async fn describe_inherited_rules(
+        &self,
+        alias: &Domain,
+    ) -> Result<Vec<String>, AdminError> {
+        let directory = &*self.directory;
+        let mut records = self.address_holds().former_addresses().await?;
+        records.retain(|record| record.value.address.domain == *alias);
+        let (mut lines, now) = (BTreeSet::new(), Timestamp::now());
+        if records.is_empty() {
+            return Ok(Vec::new());
+        }
+        let index = FormerIndex::cache().get(directory).await?;
+        let delimiters = directory.recipient_delimiters().await?;
+        for stored in policies::list::<Rule>(directory, None).await? {
+            let rule = stored.value;
+            let named = rule.conditions.recipient.as_ref().and_then(MailboxPattern::address);
+            let Some(named) = named.filter(|_| !rule.has_expired(now)) else { continue };
+            let mut users = delimiters.users(&named);
+            users.push(named);
+            let is_named = |name: &Address| users.contains(name);
+            for record in &records {
+                if users.iter().any(|user| user.local == record.value.address.local)
+                    && let PolicySubject::Account(id) = record.key.owner
+                    && let Some(account) = directory.account_by_id(id).await?
+                {
+                    let to = &account.address;
+                    for name in index.of_account(directory, id, to, to, &is_named).await? {
+                        if rule.created <= name.until {
+                            let former = name.address;
+                            lines.insert(format!("the rule {} covers {to} as {former}", rule.id));
+                        }
+                    }
+                }
+            }
+        }
+        Ok(Vec::from_iter(lines.into_iter().take(DESCRIBED_MAX)))
     }
 }
 

@@ -114,8 +114,8 @@ impl Forwardings {
 impl RequestHandler {
     /// Moves the forwarding targets in an alias domain to its primary domain. After the removal of
     /// the alias domain, that mail would leave the cluster. Returns notes for the administrator.
-    /// Scripts are not rewritten, so a redirect into the domain is a reason to refuse. So is any
-    /// other use of the domain, unless `force` is set.
+    /// Scripts are not rewritten, so a redirect into the domain is a reason to refuse. So is a rule
+    /// on a former address in it, and any other use of the domain unless `force` is set.
     pub(crate) async fn prepare_alias_removal(
         &self,
         alias: &Domain,
@@ -140,6 +140,15 @@ impl RequestHandler {
                 "{alias} was not removed, because redirected mail would leave the cluster; first \
                  change the scripts to use {primary}:\n{}",
                 redirects.join("\n")
+            )));
+        }
+        let inherited = Box::pin(self.describe_inherited_rules(alias)).await?;
+        if !inherited.is_empty() {
+            return Err(AdminError::Refused(format!(
+                "{alias} was not removed, because rules would stop applying to renamed accounts; \
+                 add each for the present address, then remove it or run `mailrook account release` \
+                 for the former one:\n{}",
+                inherited.join("\n")
             )));
         }
         let mut notes = self.describe_domain_uses(alias).await?;

@@ -103,6 +103,49 @@ async fn domain_role_cannot_release_or_move_an_account_out_of_an_enforced_rule()
 }
 
 #[tokio::test]
+async fn domain_role_cannot_divert_a_former_address_with_an_enforced_rule() {
+    for is_enforced in [false, true] {
+        let site = site_with_bob().await;
+        let rule =
+            json!({"conditions": {"recipient": BOB}, "action": "hold", "enforced": is_enforced});
+        site.run("rule/add", json!({"rule": rule})).await;
+        rename(&site, BOB, ROB, true).await;
+        site.run("alias-add", json!({"address": "team@a.test", "targets": [ROB]})).await;
+        site.run("alias-add", json!({"address": BOB, "targets": ["team@a.test"]})).await;
+        let token = site.token(&grant(Role::Domain, Some(&["a.test"]))).await;
+        for (id, alias, target, is_guarded) in [
+            ("alias-add", "team@a.test", "ann@a.test", false),
+            ("alias-add", BOB, "ann@a.test", true),
+            ("alias-remove", BOB, ROB, true),
+            ("alias-remove", "team@a.test", ROB, true),
+        ] {
+            let body = json!({"address": alias, "targets": [target]});
+            let (status, reply) = site.call(&token, id, &body).await;
+            assert_eq!(
+                status,
+                if is_enforced && is_guarded { 403 } else { 200 },
+                "{body}: {reply}"
+            );
+        }
+        assert_eq!(action(&site, ROB).await.is_some(), is_enforced);
+    }
+}
+
+#[tokio::test]
+async fn alias_domain_stays_while_a_rule_follows_a_former_address_in_it() {
+    let site = site_with_bob().await;
+    add_rule(&site, "bob+shop@a.test", "junk").await;
+    rename(&site, BOB, ROB, false).await;
+    site.run("lifecycle/domain-rename", json!({"from": "a.test", "to": "c.test"})).await;
+    let forced = json!({"alias": "a.test", "force": true});
+    let removal = site.try_run("lifecycle/domain-alias-remove", forced.clone()).await;
+    let refusal = removal.unwrap_err().to_string();
+    assert!(refusal.ends_with("covers rob@c.test as bob@a.test"), "{refusal}");
+    site.run("lifecycle/address-release", json!({"address": BOB})).await;
+    site.run("lifecycle/domain-alias-remove", forced).await;
+}
+
+#[tokio::test]
 async fn rule_on_another_account_does_not_match_as_a_former_subaddress() {
     let site = site_with_bob().await;
     site.run("account-add", json!({"address": "bob+shop@a.test"})).await;
