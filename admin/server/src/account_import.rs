@@ -215,8 +215,9 @@ impl RequestHandler {
         }
         let messages = limit(account.quota_messages, record.quota_messages);
         if (storage_bytes, messages) != (record.quota_storage_bytes, record.quota_messages) {
-            let command =
-                MetaCommand::SetQuota { address: record.address.clone(), storage_bytes, messages };
+            let bytes = (storage_bytes != record.quota_storage_bytes).then_some(storage_bytes);
+            let messages = (messages != record.quota_messages).then_some(messages);
+            let command = self.quota_command(record, bytes, messages).await?;
             plan.change("quota changed", command);
         }
         if Box::pin(self.plan_adoption(account, record, &mut plan)).await? {

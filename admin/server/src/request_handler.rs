@@ -28,7 +28,7 @@ use mailrook_store_api::{
         NewAccount, meta_command, meta_query,
     },
 };
-use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
+use mailrook_types::{Address, Domain, Feature, SpecialUse, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
@@ -481,19 +481,30 @@ impl RequestHandler {
                 Box::pin(self.lock_out(Operator::SITE, &address, &password)).await
             }
             AdminRequest::AccountQuota { address, quota_bytes, quota_messages } => {
-                let (storage_bytes, messages) = match quota_bytes.zip(quota_messages) {
-                    Some(both) => both,
-                    None => {
-                        let current = self.known_account(&address).await?;
-                        let bytes = quota_bytes.unwrap_or(current.quota_storage_bytes);
-                        (bytes, quota_messages.unwrap_or(current.quota_messages))
-                    }
-                };
-                let command = MetaCommand::SetQuota { address, storage_bytes, messages };
+                let current = self.known_account(&address).await?;
+                let command = self.quota_command(&current, quota_bytes, quota_messages).await?;
                 self.change(command).await
             }
             other => Err(no_handler(&other)),
         }
+    }
+
+    /// Builds the command that changes the given limits of an account's quota.
+    pub(super) async fn quota_command(
+        &self,
+        current: &AccountRecord,
+        storage_bytes: Option<Option<u64>>,
+        messages: Option<Option<u64>>,
+    ) -> Result<MetaCommand, AdminError> {
+        let address = current.address.clone();
+        Ok(match self.mailstore.has_feature(Feature::QuotaChanges).await? {
+            true => MetaCommand::ChangeQuota { address, storage_bytes, messages },
+            false => MetaCommand::SetQuota {
+                address,
+                storage_bytes: storage_bytes.unwrap_or(current.quota_storage_bytes),
+                messages: messages.unwrap_or(current.quota_messages),
+            },
+        })
     }
 
     async fn handle_password(&self, request: AdminRequest) -> AdminResult {

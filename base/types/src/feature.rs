@@ -152,6 +152,7 @@ features! {
     PlacementByBytes = 16, "moving replicas away from full disks";
     AutoShards = 16, "adding shards automatically";
     DeliveryLookup = 16, "looking up a delivery by its key";
+    QuotaChanges = 16, "changing one limit of a quota";
     QuotaAllowances = 16, "exempting removed mail from the quota";
 }
 

@@ -46,7 +46,10 @@ impl StoreClient {
             ) => {
                 self.create_on_shard(record).await?;
             }
-            (MetaCommand::SetQuota { .. }, MetaReply::Account(record)) => {
+            (
+                MetaCommand::SetQuota { .. } | MetaCommand::ChangeQuota { .. },
+                MetaReply::Account(record),
+            ) => {
                 self.set_quota_on_shard(record).await?;
             }
             (

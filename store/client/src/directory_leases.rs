@@ -283,6 +283,7 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::RenameAccount { .. }
             | MetaCommand::SetEnabled { .. }
             | MetaCommand::SetQuota { .. }
+            | MetaCommand::ChangeQuota { .. }
             | MetaCommand::PutCredential { .. }
             | MetaCommand::RemoveCredential { .. }
             | MetaCommand::RenewCredential { .. }

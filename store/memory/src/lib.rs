@@ -320,6 +320,7 @@ impl MemoryCluster {
             }
             (
                 MetaCommand::SetQuota { .. }
+                | MetaCommand::ChangeQuota { .. }
                 | MetaCommand::RenameAccount { .. }
                 | MetaCommand::RenameAccountWithAlias { .. },
                 MetaReply::Account(record),

@@ -469,6 +469,16 @@ pub enum MetaCommand {
         /// Targets of the alias.
         targets: Vec<Address>,
     },
+    /// Like [`SetQuota`](MetaCommand::SetQuota), but keeps a limit that is not given. Needs
+    /// [`Feature::QuotaChanges`](mailrook_types::Feature::QuotaChanges).
+    ChangeQuota {
+        /// Address of the account.
+        address: Address,
+        /// New limit in bytes, if it changes.
+        storage_bytes: Option<Option<u64>>,
+        /// New limit in messages, if it changes.
+        messages: Option<Option<u64>>,
+    },
 }
 
 impl MetaCommand {
@@ -488,6 +498,7 @@ impl MetaCommand {
             | MetaCommand::RemoveAccount(address)
             | MetaCommand::SetEnabled { address, .. }
             | MetaCommand::SetQuota { address, .. }
+            | MetaCommand::ChangeQuota { address, .. }
             | MetaCommand::PutCredential { address, .. }
             | MetaCommand::RemoveCredential { address, .. }
             | MetaCommand::SetSecondFactor { address, .. } => address.is_strictly_valid(),

@@ -78,6 +78,7 @@ impl MetaCommand {
             Self::CompareAndPutSetting { .. } => Feature::ConditionalSettings,
             Self::RenewCredential { .. } => Feature::PasswordRenewal,
             Self::ReplaceAccount { .. } => Feature::AccountReplacement,
+            Self::ChangeQuota { .. } => Feature::QuotaChanges,
         }
     }
 }

@@ -410,6 +410,19 @@ fn the_audit_log_tells_an_unlimited_quota_from_the_default() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn simultaneous_changes_of_two_limits_both_last() {
+    let site = Site::new().await;
+    let (handler, ann) = (&site.admin, Address::parse(ANN).unwrap());
+    let before = handler.known_account(&ann).await.unwrap();
+    for (bytes, messages) in [(Some(Some(5)), None), (None, Some(Some(7)))] {
+        let command = handler.quota_command(&before, bytes, messages).await.unwrap();
+        handler.change(command).await.unwrap();
+    }
+    let after = handler.known_account(&ann).await.unwrap();
+    assert_eq!((after.quota_storage_bytes, after.quota_messages), (Some(5), Some(7)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn account_quota_keeps_an_omitted_limit_and_clears_a_null_one() {
     let site = Site::new().await;
     for (mut request, expected) in [

@@ -126,6 +126,7 @@ impl StateMachine for MetaStateMachine {
                 MetaCommand::AddAccount(_)
                     | MetaCommand::AddAccountWithHome { .. }
                     | MetaCommand::SetQuota { .. }
+                    | MetaCommand::ChangeQuota { .. }
             )
         };
         decode_log_entry(command).is_ok_and(|(_, command)| !followed(command))
@@ -175,6 +176,11 @@ impl CommandHandler<'_, '_> {
             MetaCommand::SetEnabled { address, enabled } => self.set_enabled(address, enabled),
             MetaCommand::SetQuota { address, storage_bytes, messages } => {
                 self.set_quota(address, storage_bytes, messages)
+            }
+            MetaCommand::ChangeQuota { address, storage_bytes, messages } => {
+                let record = self.require_account(&address)?;
+                let storage_bytes = storage_bytes.unwrap_or(record.quota_storage_bytes);
+                self.set_quota(address, storage_bytes, messages.unwrap_or(record.quota_messages))
             }
             MetaCommand::PutCredential { address, credential } => {
                 self.put_credential(address, credential)

@@ -333,6 +333,15 @@ fn ldap_credential() {
 }
 
 #[test]
+fn quota_change_keeps_its_format() {
+    let address = Address::parse("a@b.test").unwrap();
+    let command =
+        MetaCommand::ChangeQuota { address, storage_bytes: None, messages: Some(Some(5)) };
+    assert_eq!(hex(&command.encode()), "003f086140622e7465737400010105");
+    assert_eq!(command.required_feature().level(), 16);
+}
+
+#[test]
 fn account_replacement_keeps_its_format() {
     let [address, target] = ["a@b.test", "c@b.test"].map(|text| Address::parse(text).unwrap());
     let targets = vec![target];

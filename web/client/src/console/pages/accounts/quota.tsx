@@ -85,24 +85,14 @@ function setQuota(address: string): Action {
       return plan({
         effect: `Sets the quota of ${address}: ${text}. An account over its quota cannot receive mail.`,
         command: ["quota", "set", option("--account", address), options],
-        run: async () => {
-          const current = (await call("account-show", { address })).account.effective_quota;
-          return call("account-quota", {
-            address,
-            quota_bytes: toRequest(bytes ?? ownSetting(current?.bytes)),
-            quota_messages: toRequest(messages ?? ownSetting(current?.messages)),
-          });
-        },
+        run: () =>
+          call("account-quota", { address, quota_bytes: toRequest(bytes), quota_messages: toRequest(messages) }),
       });
     },
   };
 }
 
-function ownSetting(current: EffectiveLimit | undefined): LimitSetting {
-  return current?.source === "account" ? (current.limit ?? "none") : "default";
-}
-
-function toRequest(setting: LimitSetting): number | null {
+function toRequest(setting: LimitSetting | undefined): number | null | undefined {
   if (setting !== "none") return setting === "default" ? null : setting;
   const { rawJSON } = JSON as { rawJSON?: (text: string) => number };
   if (!rawJSON) throw new Error("This browser cannot send an unlimited quota. Update it, or run the command.");
