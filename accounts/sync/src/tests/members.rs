@@ -88,6 +88,18 @@ async fn contacts_get_mail_at_their_remote_address() {
     assert_eq!(rig.recipients("all").await, [rig.account("ann").await.id]);
 }
 
+#[tokio::test]
+async fn removed_address_is_reported_instead_of_joining_a_group() {
+    let rig = Rig::new().await;
+    rig.sync(vec![person("1", "ann")], vec![team("g", "all", &["1"])]).await;
+    rig.add_local_account("ann+old").await;
+    rig.change(MetaCommand::RemoveAccount(at("ann+old"))).await;
+    let (groups, contacts) = (vec![team("g", "all", &["1", "c"])], vec![contact("c", "ann+old")]);
+    let report = sync_with(&rig, vec![person("1", "ann")], groups, contacts).await;
+    assert!(report.problems[0].text.contains("does not reach 1 of its members: cn=c."));
+    assert!(report.changes.is_empty(), "{report:#?}");
+}
+
 fn listed(ids: &[&str]) -> Option<Senders> {
     let ids = ids.iter().map(|id| EntryId((*id).to_owned()));
     Some(Senders::Listed(ids.collect()))
