@@ -104,6 +104,12 @@ pub trait FilterSession: Send {
         peer
     }
 
+    /// Lists the addresses that a message may have come from, if its original client is unknown.
+    fn possible_clients(&self, message: &[u8]) -> Vec<IpAddr> {
+        let _ = message;
+        Vec::new()
+    }
+
     /// True if external filters get the message. That takes memory for further copies.
     fn has_hooks(&self) -> bool {
         false

@@ -1,8 +1,9 @@
 //! Filtering of inbound mail: collects evidence, applies the rules and reaches a verdict.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{cmp::max_by_key, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::join_all;
 use mailrook_config::GreylistScopeConfig;
 use mailrook_dns::{dns_list::ReverseDnsStatus, resolve::LookupError};
 use mailrook_filter_api::{FilterResult, MessageVerdict, ReceivedMessage, SenderAuthentication};
@@ -41,6 +42,8 @@ const CONCLUSIVE_SCORE_MIN: SpamScore = SpamScore(900);
 /// Inbound connection from a remote host.
 pub(crate) struct InboundConnection {
     pub(crate) address: IpAddr,
+    /// False if the sender may have made up `address`, whose reputation then must not change.
+    is_address_certain: bool,
     client_lookup: BackgroundTask<ClientLookup>,
     pub(crate) spoke_early: bool,
     /// True if an allow rule may apply, so that a blocklist rejection is postponed until the
@@ -185,8 +188,39 @@ impl InboundConnection {
             let (dns, reputation) = (&*state.dns, &state.reputation);
             ClientLookup::look_up(address, &state.settings, dns, time_limit, reputation).await
         });
+        InboundConnection::with_lookup(address, lookup)
+    }
+
+    /// Creates the connection of a gateway's client that has one of several addresses. It gets the
+    /// score of the worst, and no SPF check.
+    pub(crate) fn for_worst_of(
+        state: &Arc<FilterState>,
+        first: IpAddr,
+        others: &[IpAddr],
+    ) -> InboundConnection {
+        let (state, others) = (Arc::clone(state), others.to_vec());
+        let lookup = BackgroundTask::spawn(async move {
+            let (dns, time_limit) = (&*state.dns, state.dns.lookup_timeout());
+            let (settings, reputation) = (&state.settings, &state.reputation);
+            let mut lookups = Vec::new();
+            for address in others {
+                lookups.push(ClientLookup::look_up(address, settings, dns, time_limit, reputation));
+            }
+            let first = ClientLookup::look_up(first, settings, dns, time_limit, reputation);
+            let (first, others) = futures::join!(first, join_all(lookups));
+            others.into_iter().fold(first, |worst, next| max_by_key(worst, next, badness))
+        });
+        InboundConnection {
+            is_address_certain: false,
+            is_behind_gateway: true,
+            ..InboundConnection::with_lookup(first, lookup)
+        }
+    }
+
+    fn with_lookup(address: IpAddr, lookup: BackgroundTask<ClientLookup>) -> InboundConnection {
         InboundConnection {
             address,
+            is_address_certain: true,
             client_lookup: lookup,
             spoke_early: false,
             may_be_exempt: false,
@@ -240,7 +274,8 @@ impl InboundConnection {
         let verdict = &evidence.verdict;
         trace_authentication(state, verdict);
         let domain = rule::authentication::responsible_domain(verdict);
-        assessment.reputation_subjects = ReputationSubject::all_of(domain, Some(self.address));
+        let address = self.is_address_certain.then_some(self.address);
+        assessment.reputation_subjects = ReputationSubject::all_of(domain, address);
         let lookup = evidence.client_lookup.as_ref();
         let exempt = message.exemptions.map(|of| of.exemption(verdict));
         let exempt = exempt.unwrap_or_default();
@@ -606,6 +641,17 @@ pub(crate) fn is_spam_filter_field(field: &HeaderField<'_>) -> bool {
     const PREFIX: &[u8] = b"X-Spam-";
     let start = field.name.get(..PREFIX.len());
     start.is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))
+}
+
+/// Sort key of a client: whether a DNS list rejects it, and the score that it adds to its mail.
+fn badness(lookup: &ClientLookup) -> (bool, SpamScore) {
+    let mut report = SpamReport::default();
+    let name = &lookup.name;
+    let client = rule::client::ClientFacts { name, hello_is_name: true, spoke_early: false };
+    rule::client::score_client(&client, &mut report);
+    rule::dns_lists::score_dns_lists(&lookup.lists, &mut report);
+    rule::reputation::score_reputation(None, lookup.reputation, &mut report);
+    (lookup.refusing_list().is_some(), report.score())
 }
 
 fn junk_refusal() -> SmtpReply {

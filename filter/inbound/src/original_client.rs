@@ -4,13 +4,16 @@
 //! above names another host of the gateway. The sender may have written all the rest, and also the
 //! HELO name within a field.
 
-use std::{borrow::Cow, net::IpAddr};
+use std::{borrow::Cow, collections::BTreeSet, net::IpAddr};
 
 use mailrook_mime::parse_header_fields;
 use mailrook_net::IpNetwork;
 
 /// Maximum length of a field that is parsed. Real ones, with TLS details, stay below 1 KiB.
 const FIELD_BYTES_MAX: usize = 8 << 10;
+
+/// Maximum number of possible clients: more than fit into all that a sender can have recorded.
+const POSSIBLE_CLIENTS_MAX: usize = 4096;
 
 /// SMTP client of one hop.
 #[derive(Debug)]
@@ -28,6 +31,31 @@ pub(crate) fn gateway_names_no_client(message: &[u8]) -> bool {
         [name] => parse_address(name).is_none(),
         _ => false,
     })
+}
+
+/// Lists the addresses outside loopback and `own_hops` in the field at which
+/// [`OriginalClient::find`] gives up. A sender can add to them, but cannot remove its own.
+pub(crate) fn possible_clients(message: &[u8], own_hops: &[IpNetwork]) -> Vec<IpAddr> {
+    for field in parse_header_fields(message).filter(|field| field.has_name("Received")) {
+        let text = String::from_utf8_lossy(field.value);
+        let is_parsed = field.value.len() <= FIELD_BYTES_MAX;
+        match is_parsed.then(|| OriginalClient::parse(&text)).flatten() {
+            Some(client) if is_own(client.address, own_hops) => {}
+            Some(_) => break,
+            None => {
+                let is_separator = |c: char| !c.is_ascii_alphanumeric() && !".:".contains(c);
+                let words =
+                    from_clause(&text).into_iter().flat_map(|word| word.split(is_separator));
+                let foreign = words.filter_map(parse_address).filter(|one| !is_own(*one, own_hops));
+                return Vec::from_iter(BTreeSet::from_iter(foreign.take(POSSIBLE_CLIENTS_MAX)));
+            }
+        }
+    }
+    Vec::new()
+}
+
+fn is_own(address: IpAddr, own_hops: &[IpNetwork]) -> bool {
+    address.is_loopback() || own_hops.iter().any(|own| own.contains(address))
 }
 
 /// Returns the text of each `Received` field, or `None` for one that is too long.
@@ -62,12 +90,9 @@ impl OriginalClient {
     /// Returns the latest client outside loopback and `own_hops`. The search ends at a field that
     /// has no address, or several readings.
     pub(crate) fn find(message: &[u8], own_hops: &[IpNetwork]) -> Option<OriginalClient> {
-        let is_own = |address: IpAddr| {
-            address.is_loopback() || own_hops.iter().any(|own| own.contains(address))
-        };
         let mut clients =
             received_fields(message).map_while(|field| OriginalClient::parse(&field?));
-        clients.find(|client| !is_own(client.address))
+        clients.find(|client| !is_own(client.address, own_hops))
     }
 
     fn parse(field: &str) -> Option<OriginalClient> {

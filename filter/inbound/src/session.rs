@@ -19,9 +19,13 @@ use crate::{
     hook_adapter::{self, HelloDetails, HookAdapter},
     inbound::{InboundConnection, is_for_abuse_contact},
     metrics::count,
-    original_client::{OriginalClient, gateway_names_no_client},
+    original_client::{OriginalClient, gateway_names_no_client, possible_clients},
     upstream,
 };
+
+/// Maximum number of further addresses in a gateway's `Received` that are looked up. Only a sender
+/// who wants to hide its own causes more, so such mail is spam.
+const OTHER_CLIENTS_MAX: usize = 3;
 
 /// Session of the spam filter for one connection.
 pub(crate) struct SpamFilterSession {
@@ -82,12 +86,24 @@ impl SpamFilterSession {
         // Without the original client, genuine mail that relies on SPF fails DMARC too. But a sender
         // must gain nothing by obscuring its address.
         let enforces_dmarc = !gateway_names_no_client(&message.octets);
-        let mut assessment = match &client {
-            Some(client) if filtering.spam_filter && state.settings.enabled => {
+        let is_scored = filtering.spam_filter && state.settings.enabled;
+        let possible = possible_clients(&message.octets, &filtering.own_hops);
+        let mut assessment = match (&client, &possible[..]) {
+            (Some(client), _) if is_scored => {
                 let mut inbound = InboundConnection::new(state, client.address);
                 inbound.is_behind_gateway = true;
                 inbound.start_spf(state, client.helo.clone(), message.mail.reverse_path.clone());
                 inbound.judge(state, None, message).await?
+            }
+            (None, [first, others @ ..]) if is_scored => {
+                let looked_up = &others[..others.len().min(OTHER_CLIENTS_MAX)];
+                let mut inbound = InboundConnection::for_worst_of(state, *first, looked_up);
+                let mut assessment = inbound.judge(state, None, message).await?;
+                if others.len() > OTHER_CLIENTS_MAX {
+                    assessment.report.add_note("received", "forged");
+                    assessment.mark_as_spam();
+                }
+                assessment
             }
             _ => upstream::authenticate(state, client.as_ref(), enforces_dmarc, message).await,
         };
@@ -262,6 +278,14 @@ impl mail_filter::FilterSession for SpamFilterSession {
         match filtering.is_gateway {
             true => OriginalClient::find(message, &filtering.own_hops).map(|client| client.address),
             false => peer,
+        }
+    }
+
+    fn possible_clients(&self, message: &[u8]) -> Vec<IpAddr> {
+        let filtering = &self.client.filtering;
+        match filtering.is_gateway {
+            true => possible_clients(message, &filtering.own_hops),
+            false => Vec::new(),
         }
     }
 

@@ -8,6 +8,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashSet},
     net::IpAddr,
+    ptr,
 };
 
 use mailrook_former_addresses::FormerName;
@@ -114,6 +115,8 @@ impl RuleMatch<'_> {
 pub struct RuleMatcher<'a> {
     index: &'a RuleIndex,
     client: Option<IpAddr>,
+    /// Addresses that an unknown client may have.
+    possible_clients: Vec<IpAddr>,
     origin: Origin,
     now: Timestamp,
     senders: BTreeSet<MailboxPattern>,
@@ -140,6 +143,7 @@ impl<'a> RuleMatcher<'a> {
         RuleMatcher {
             index,
             client: envelope.client,
+            possible_clients: Vec::new(),
             origin: match envelope.is_submitted {
                 true => Origin::Submitted,
                 false => Origin::Inbound,
@@ -165,6 +169,20 @@ impl<'a> RuleMatcher<'a> {
         self
     }
 
+    /// Adds the candidate rules for the addresses that an unknown client may have. Its sender may
+    /// have made some up, so they can only make [the decision](Self::decide) stricter.
+    #[must_use]
+    pub fn with_possible_clients(mut self, clients: Vec<IpAddr>) -> RuleMatcher<'a> {
+        let index = self.index;
+        for rules in clients.iter().flat_map(|client| index.of_client(*client)) {
+            if !self.candidates.iter().any(|known| ptr::eq(*known, rules)) {
+                self.candidates.push(rules);
+            }
+        }
+        self.possible_clients = clients;
+        self
+    }
+
     /// Adds the candidate rules for the header of `message`. `authors` are its `From` addresses,
     /// and the local addresses of which they are subaddresses.
     #[must_use]
@@ -182,8 +200,18 @@ impl<'a> RuleMatcher<'a> {
 
     /// Returns the rule that applies to a destination.
     pub fn decide(&self, to: Destination<'_>, proof: SenderProof) -> Option<RuleMatch<'a>> {
-        let mut matches = self.matches(to).into_iter();
-        matches.find(|one| one.holds(proof))
+        let matches = self.matches(to);
+        let decision = |client: Option<IpAddr>| {
+            let has_client = |network: ClientPattern| client.is_some_and(|ip| network.contains(ip));
+            let mut rules = matches.iter().copied();
+            rules.find(|one| one.holds(proof) && one.rule.conditions.client.is_none_or(has_client))
+        };
+        let strictness = |found: &Option<RuleMatch<'_>>| {
+            let action = found.map(|one| one.rule.action);
+            (action != Some(Action::Allow), action, found.is_some_and(|one| one.rule.enforced))
+        };
+        let possible = self.possible_clients.iter().copied().map(Some);
+        possible.chain([self.client]).map(decision).max_by_key(strictness).flatten()
     }
 
     /// Returns the rule that rejects a destination based on the envelope alone. Returns `None` if a
@@ -265,8 +293,9 @@ impl<'a> RuleMatcher<'a> {
     /// True if the rule is in force, and its origin and client match.
     fn applies_to_session(&self, rule: &Rule) -> bool {
         let of = &rule.conditions;
-        let has_client =
-            |network: ClientPattern| self.client.is_some_and(|client| network.contains(client));
+        let has_client = |network: ClientPattern| {
+            self.client.iter().chain(&self.possible_clients).any(|client| network.contains(*client))
+        };
         !rule.has_expired(self.now)
             && (of.origin == self.origin || [of.origin, self.origin].contains(&Origin::Any))
             && of.client.is_none_or(has_client)

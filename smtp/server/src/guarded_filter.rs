@@ -216,6 +216,15 @@ impl GuardedFilterSession {
         self.take_result(found.map_err(|_| FilterFailure::Panicked))?
     }
 
+    /// Calls [`FilterSession::possible_clients`].
+    pub(crate) fn possible_clients(&mut self, message: &[u8]) -> Vec<IpAddr> {
+        let State::Active(visit) = self.state.get_mut() else {
+            return Vec::new();
+        };
+        let found = catch_unwind(AssertUnwindSafe(|| visit.possible_clients(message)));
+        self.take_result(found.map_err(|_| FilterFailure::Panicked)).unwrap_or_default()
+    }
+
     /// Filters a message, or accepts it with a marker header if the filter has failed.
     pub(crate) async fn judge_message(&mut self, message: ReceivedMessage<'_>) -> MessageVerdict {
         let time_limit = self.shared.settings.timeouts.filter_message;

@@ -223,6 +223,49 @@ async fn sender_who_obscures_the_client_does_not_evade_dmarc() {
 }
 
 #[tokio::test]
+async fn sender_who_obscures_the_client_gets_the_strictest_client_rule() {
+    let rig = rig("").await;
+    for (action, network) in [
+        (Action::Reject, "198.51.100.0/24"),
+        (Action::Junk, "203.0.113.6"),
+        (Action::Allow, "203.0.113.7"),
+        (Action::Discard, "10.0.0.0/8"),
+    ] {
+        let client = Some(ClientPattern::parse(network).unwrap());
+        let conditions = Conditions { client, ..Conditions::default() };
+        add_rule(&rig, PolicySubject::Site, action, conditions).await;
+    }
+    let front = rig.front();
+    for (clause, code) in [
+        ("x (x [203.0.113.6]) (z [198.51.100.7])", "550"),
+        ("x (x [203.0.113.7]) by y (z [198.51.100.7])", "550"),
+        ("x (ident@198.51.100.7)", "550"),
+        ("x (x [10.0.0.1]) (z [192.0.2.7])", "250"),
+    ] {
+        let text = message(&format!("Received: from {clause} by gw\n"), SENDER);
+        let reply = front.send(GATEWAY, SENDER, &text).await;
+        assert!(reply.starts_with(code), "{clause}: {reply}");
+    }
+    assert_eq!(front.mail("INBOX").await.len() + front.mail("Junk").await.len(), 1);
+}
+
+#[tokio::test]
+async fn sender_who_obscures_the_client_gets_the_worst_score() {
+    for (injected, finding) in [
+        ("[192.0.2.7]", "NO_REVERSE_NAME"),
+        ("192.0.2.7 192.0.2.8 192.0.2.9 192.0.2.10", "received=forged"),
+    ] {
+        let rig = rig("spam_filter = true").await;
+        let front = rig.front();
+        let field = format!("Received: from x ({injected}) (z [198.51.100.7]) by gw\n");
+        front.send(GATEWAY, SENDER, &message(&field, SENDER)).await;
+        let mut stored = front.texts("INBOX").await;
+        stored.extend(front.texts("Junk").await);
+        assert!(stored[0].0.contains(finding), "{stored:?}");
+    }
+}
+
+#[tokio::test]
 async fn inner_hops_are_skipped_and_get_no_rights() {
     let rig = rig("inner_hops = ['10.9.0.0/16']").await;
     add(&rig, Action::Reject, "good.test").await;

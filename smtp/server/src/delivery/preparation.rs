@@ -132,6 +132,7 @@ pub(super) async fn judge(
     let rule_index = rules.index.clone();
     let client = filter.original_client(trace.ip, &octets);
     let rules = MessageRules::new(context, client, &rules, &mail.reverse_path, &octets).await;
+    let rules = rules.map(|rules| rules.with_possible_clients(filter.possible_clients(&octets)));
     let allow_rules = rules.as_ref().map(|rules| AllowRules { rules, rcpts: &rcpts });
     let recipients = rcpts.iter().map(AcceptedRecipient::to_recipient_info);
     let received = ReceivedMessage {

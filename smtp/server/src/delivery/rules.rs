@@ -97,6 +97,12 @@ impl<'a> MessageRules<'a> {
         Some(MessageRules { state, sender: sender.clone(), authors, matcher })
     }
 
+    /// See [`RuleMatcher::with_possible_clients`].
+    pub(super) fn with_possible_clients(mut self, clients: Vec<IpAddr>) -> MessageRules<'a> {
+        self.matcher = self.matcher.map(|matcher| matcher.with_possible_clients(clients));
+        self
+    }
+
     /// Removes the destinations that do not get the message. A recipient with a reply of its own is
     /// added to `refused`; an error applies to all recipients.
     pub(super) fn apply(
