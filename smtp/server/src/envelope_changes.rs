@@ -51,6 +51,7 @@ pub(crate) async fn apply_envelope_changes(
         stays_here: instructions.forwarding_refusal.as_ref(),
     };
     let (mut is_removed, mut is_missed, mut is_full) = (false, false, false);
+    let named = rcpts.len();
     for change in wanted {
         match change {
             RecipientChange::Remove(address) => {
@@ -79,6 +80,12 @@ pub(crate) async fn apply_envelope_changes(
                     }
                 }
             }
+        }
+    }
+    if !is_removed {
+        // A DSN for a queued local copy would disclose the recipient. The default is `NEVER`.
+        for added in rcpts[named..].iter_mut().filter(|added| !added.resolved.targets.is_empty()) {
+            added.notify.get_or_insert_default();
         }
     }
     match is_full || (is_removed && is_missed) {

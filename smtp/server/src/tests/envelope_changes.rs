@@ -20,7 +20,7 @@ const ONE: &str = "user1@example.test";
 const TWO: &str = "user2@example.test";
 
 /// Filter controlled by the lines of a message: `+a@b.test` adds a recipient, `-a@b.test` removes one, `=a@b.test` sets
-/// the sender, `junk` marks junk, and `virus` quarantines.
+/// the sender, `junk` marks junk, and `virus` quarantines. `&a@b.test` adds a recipient without `NOTIFY`.
 #[derive(Clone)]
 pub(super) struct Sorter;
 
@@ -46,6 +46,10 @@ impl FilterSession for Sorter {
                     address: address(added),
                     notify: Some(NotifyParameter::default()),
                 }),
+                Some(("&", added)) => {
+                    let added = RecipientChange::Add { address: address(added), notify: None };
+                    instructions.recipient_changes.push(added);
+                }
                 Some(("-", removed)) => {
                     let removed = RecipientChange::Remove(address(removed));
                     instructions.recipient_changes.push(removed);
@@ -209,6 +213,17 @@ async fn copy_for_a_full_added_recipient_is_queued() {
         client.message(ONE, &text, "250").await;
         assert_eq!(rig.count(ONE).await, 1);
         assert_eq!(rig.queued().await[0].to(), ["small@example.test"]);
+    }
+}
+
+#[tokio::test]
+async fn queued_copy_for_an_added_recipient_bounces_only_after_a_redirect() {
+    for (removal, bounces) in [(String::new(), false), (format!("-{ONE}\n"), true)] {
+        let rig = rig().await;
+        let text = format!("{removal}&small@example.test\n{}", "x".repeat(1_000));
+        client(&rig).await.message(ONE, &text, "250").await;
+        let notify = rig.queued().await[0].notify();
+        assert_eq!(notify.is_none_or(|notify| notify.failure || notify.delay), bounces);
     }
 }
 
