@@ -238,8 +238,7 @@ impl ArchiveState {
             return failure;
         }
         guard.check_generation(&groups).await?;
-        if is_generation_due {
-            guard.raise_generation(&groups).await;
+        if is_generation_due && guard.raise_generation(&groups).await {
             self.note_generation(&groups);
         }
         let archived = &self.archived;

@@ -159,16 +159,18 @@ impl<'a> RollbackGuard<'a> {
     }
 
     /// Raises the generation, which must have just been checked. A failure is only logged, because
-    /// a cluster that refuses writes must still be backed up.
-    pub async fn raise_generation(&self, groups: &[BackedUpGroup]) {
+    /// a cluster that refuses writes must still be backed up. Returns true on success.
+    pub async fn raise_generation(&self, groups: &[BackedUpGroup]) -> bool {
         let raise = async {
             let counter = self.counter(groups)?;
             let raised = counter.raise().await?;
             self.with_writer(move |writer| writer.record_generation(raised)).await
         };
-        if let Err(error) = raise.await {
+        let raised = raise.await;
+        if let Err(error) = &raised {
             warn!(%error, "cannot raise the generation of the backup repository; will retry");
         }
+        raised.is_ok()
     }
 
     fn counter(&self, groups: &[BackedUpGroup]) -> Result<GenerationCounter<'a>, TaskError> {

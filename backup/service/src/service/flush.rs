@@ -53,7 +53,7 @@ impl BackupService {
             return self.flush_as_coordinator().await;
         }
         let leader = self.meta_leader().await?;
-        peers::send(&self.workers.network, leader, peers::flush_archive()).await
+        peers::flush_archive(&self.workers.network, leader).await
     }
 
     pub(super) async fn flush_as_coordinator(&self) -> Result<(), ServiceError> {
