@@ -50,6 +50,8 @@ use crate::{LoginServices, login::log_unavailable};
 
 /// Total timeout for a bind across all servers; less than [`state::BIND_ABANDONED_AFTER`].
 const BIND_TIMEOUT: Duration = Duration::from_secs(50);
+/// Time for which one slow refusal delays all failed logins.
+const REFUSAL_TIME_KEPT_FOR: Duration = Duration::from_secs(60);
 /// Time that a login with the last accepted password waits for LDAP before falling back to the
 /// stored hash.
 const KNOWN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
@@ -106,8 +108,8 @@ pub struct LdapLogins {
     checks: Mutex<HashMap<CheckKey, Shared<BoxFuture<'static, LdapVerdict>>>>,
     /// Time of the last LDAP request, if it failed.
     failed_at: Mutex<Option<Instant>>,
-    /// Duration of the last bind that LDAP refused, to which all failed logins are padded.
-    refusal_time: Mutex<Duration>,
+    /// Duration of the last bind that LDAP refused, to which all failed logins are padded, and its end.
+    refusal_time: Mutex<Option<(Duration, Instant)>>,
     /// Limits the node to one bind at a time while LDAP is down.
     probe: Arc<tokio::sync::Mutex<()>>,
     /// Number of last good passwords that LDAP has refused since it accepted any password, and the
@@ -243,9 +245,11 @@ impl LdapLogins {
         *self.stats.lock()
     }
 
-    /// Returns the time that LDAP has last taken to refuse a password.
+    /// Returns the time that LDAP has last taken to refuse a password, if that was recent.
     pub(crate) fn refusal_time(&self) -> Duration {
-        *self.refusal_time.lock()
+        let recent =
+            self.refusal_time.lock().filter(|(_, at)| at.elapsed() < REFUSAL_TIME_KEPT_FOR);
+        recent.map_or(Duration::ZERO, |(duration, _)| duration)
     }
 
     /// True if this node's last LDAP request was recent and failed.
@@ -421,7 +425,7 @@ impl LdapLogins {
         let verdict = outcome.filter(|outcome| *outcome != BindVerdict::TimedOut);
         *self.failed_at.lock() = verdict.is_none().then(Instant::now);
         if verdict.is_some_and(|verdict| verdict != BindVerdict::Accepted) {
-            *self.refusal_time.lock() = started.elapsed();
+            *self.refusal_time.lock() = Some((started.elapsed(), Instant::now()));
         }
         drop(bind.probe.take());
         self.stats.lock().count_bind(outcome);

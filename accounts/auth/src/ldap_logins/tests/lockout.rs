@@ -155,4 +155,8 @@ async fn slow_server_delays_unknown_users_too() {
         assert_eq!(node.open(user, "wrong").await, Err(Credentials));
         assert!(started.elapsed() >= Duration::from_secs(3), "{user}");
     }
+    sleep(MINUTE).await;
+    let started = tokio::time::Instant::now();
+    assert_eq!(node.open("other@a.test", "wrong").await, Err(Credentials));
+    assert!(started.elapsed() < Duration::from_secs(3));
 }
