@@ -189,7 +189,9 @@ impl StoredVerdict {
         let is_same_domain = origin.domain.is_some() && origin.domain == details.domain;
         let was_imitated =
             origin.is_owner && !(is_same_domain && self.proof == AuthorProof::Passed);
-        let shares_only_footer = details.text.is_some_and(|known| !text.opens_like(&known));
+        // Across domains, a new opening is no proof: spammers vary it too.
+        let shares_only_footer =
+            is_same_domain && details.text.is_some_and(|known| !text.opens_like(&known));
         was_imitated || shares_only_footer
     }
 

@@ -420,17 +420,19 @@ async fn reported_imitation_spares_a_reputable_original_without_links() {
     let imitation = site.arrives("INBOX", ODD, "x@odd.test", OFFER).await;
     site.label(&imitation, Some(Junk)).await;
     site.arrives("INBOX", GOOD, SENDER, OFFER).await;
+    // The same text as a footer.
+    site.arrives("INBOX", GOOD, SENDER, &format!("Please sign this today.\n\n{OFFER}")).await;
 }
 
 #[tokio::test]
-async fn shared_footer_is_not_reported_text() {
+async fn footer_of_a_domain_is_not_reported_text() {
     let site = Site::lenient().await;
     let advert = format!("Join the webinar on Thursday.\n\n{OFFER}");
     let first = site.arrives("INBOX", GOOD, SENDER, &advert).await;
     site.label(&first, Some(Junk)).await;
     let note = format!("Please sign the attached today.\n\n{OFFER}");
     site.arrives("INBOX", GOOD, "b@good.test", &note).await;
-    site.arrives("INBOX", ODD, "b@odd.test", &note).await;
+    site.arrives("Junk", ODD, "b@odd.test", &note).await;
     let copy = format!("Dear Bob,\n\n{advert}");
     site.arrives("Junk", GOOD, "c@good.test", &copy).await;
 }
