@@ -177,7 +177,7 @@ impl Pass<'_> {
             if !cleaned.contains(&folder.id) {
                 let there = local_acl(self.checkpoint.links[at].acl.as_deref().unwrap_or_default());
                 if !self.mail.shares(&folder).await?.is_subset(&there) {
-                    let reason = "new rights are left out: the old server's folder may hold mail that was removed here";
+                    let reason = "new rights are left out: the old server's folder may hold mail that was removed here, or never copied";
                     self.report.note(item, reason);
                 }
                 continue;

@@ -63,7 +63,7 @@ impl Pass<'_> {
 
     /// Returns those `uids` whose date and size a message in `folders` still has. That spares another
     /// download of the whole view.
-    async fn with_originals(
+    pub async fn with_originals(
         &mut self,
         mut uids: UidSet,
         folders: &[Folder],

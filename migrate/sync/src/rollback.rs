@@ -408,7 +408,14 @@ impl Pass<'_> {
         let mut rest = listing.uids.intersection(&link.accounted).difference(&kept);
         // Expunging from a virtual folder, such as Gmail's All Mail, deletes the originals.
         if is_virtual(plan, &link) {
-            if !rest.is_empty() {
+            // Duplicates that were never copied are no deletions, but new rights would expose them.
+            let mut deleted = rest.clone();
+            if is_view(plan, &link) && !rest.is_empty() {
+                let ordinary = self.ordinary_folders(plan).await?;
+                let duplicates = Box::pin(self.with_originals(deleted, &ordinary)).await?;
+                deleted = rest.difference(&duplicates);
+            }
+            if !deleted.is_empty() {
                 let reason = "messages that were deleted here stay there: the folder seems virtual";
                 self.report.note(folder_item(&link.source), reason);
             }

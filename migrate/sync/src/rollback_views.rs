@@ -14,14 +14,19 @@ use crate::{
 impl Pass<'_> {
     /// Returns the messages of `view` that go back with an ordinary folder.
     pub async fn copies_in_view(&mut self, plan: &Plan, view: &Folder) -> Result<UidSet, Fault> {
-        let mut linked = self.linked_folders().await?;
-        linked.retain(|(at, _)| !is_view(plan, &self.checkpoint.links[*at]));
-        let ordinary: Vec<_> = linked.iter().map(|(_, folder)| folder).collect();
+        let ordinary = self.ordinary_folders(plan).await?;
         // Not cached: stragglers add originals during the rollback.
-        let originals = self.digests_in(&ordinary).await?;
+        let originals = self.digests_in(&Vec::from_iter(&ordinary)).await?;
         let mut copies = self.body_digests(view, Uid::MIN).await?;
         copies.retain(|_, digest| originals.contains(digest));
         Ok(copies.into_keys().collect())
+    }
+
+    /// Returns the local folders that are linked to anything but a view.
+    pub async fn ordinary_folders(&mut self, plan: &Plan) -> Result<Vec<Folder>, Fault> {
+        let mut linked = self.linked_folders().await?;
+        linked.retain(|(at, _)| !is_view(plan, &self.checkpoint.links[*at]));
+        Ok(linked.into_iter().map(|(_, folder)| folder).collect())
     }
 }
 

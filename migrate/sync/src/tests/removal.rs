@@ -291,4 +291,8 @@ async fn virtual_folder_keeps_only_the_messages_that_no_other_folder_has() {
     }
     complete(worker.fetch_stragglers().await);
     assert_holds(&rig.here().await, &[("INBOX", &[3]), ("View", &[1, 2])]);
+
+    worker.release().await.unwrap();
+    let notes = format!("{:?}", complete(worker.sync_back().await).notes);
+    assert!(!notes.contains("deleted here"), "{notes}");
 }
