@@ -1,8 +1,9 @@
 //! Accounts from another server, imported and then used.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use mailrook_store_api::meta::{ALIAS_DEPTH_MAX, ALIAS_EXPANSION_MAX, ALIAS_TARGETS_MAX};
+use mailrook_test_wait::wait_until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -51,6 +52,8 @@ fn imported_password_hashes_log_in_and_reimport_keeps_later_changes() {
     let (code, report) = import(&dev, &format!("a@elsewhere.test\n{SAMPLES}"), &[]);
     assert_eq!((code, &report["counts"]["added"]), (1, &json!(44)));
     assert!(!report.to_string().contains("login.scram"), "{report}");
+    // Nobody has used SCRAM, so the imported hashes turn it off.
+    wait_until(Duration::from_secs(30), "the end of SCRAM", || !offers_scram()).unwrap();
     assert_eq!(report["items"][0]["result"], "failed");
     let with_fields = account("with-fields@example.test");
     assert_eq!(with_fields["quota_bytes"], 2u64 << 30);

@@ -205,10 +205,12 @@ mod tests {
             let healthy = site_distances_ms.iter().map(|ms| (sample(SlowOperation::RoundTrip, *ms), None));
             let (nodes, expected): (Vec<_>, Vec<_>) = slow.chain(healthy).unzip();
             for (index, expected) in expected.into_iter().enumerate() {
-                if expected == Some(SlowOperation::ReadBarrier) && faults.len() > 2 {
-                    // The two other slow nodes may be its followers.
-                    continue;
-                }
+                // Two comparably slow peers explain a read barrier: they may be the followers.
+                let fault_ms = |at: usize| faults[at].0.1 + faults[at].1;
+                let explains = |at: &usize| *at != index && fault_ms(*at) > fault_ms(index) / OUTLIER_FACTOR;
+                let is_explained = expected == Some(SlowOperation::ReadBarrier)
+                    && (0..faults.len()).filter(explains).count() >= 2;
+                let expected = expected.filter(|_| !is_explained);
                 let mut peers = nodes.clone();
                 prop_assert_eq!(lasting_verdict(peers.remove(index), &peers), expected);
             }
