@@ -155,6 +155,7 @@ impl ShardQuery {
             Self::KeywordCandidates { .. } => Feature::KeywordSearch,
             Self::TableRange { .. } => Feature::TableRanges,
             Self::BodyRange { .. } => Feature::BodyRanges,
+            Self::HasDelivery { .. } => Feature::DeliveryLookup,
         }
     }
 }

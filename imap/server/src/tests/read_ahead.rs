@@ -139,7 +139,7 @@ async fn a_client_whose_command_crosses_a_shutdown_gets_bye() {
     let mut imap = rig.logged_in().await;
     rig.trigger.shut_down();
     for millis in [100, 1_000] {
-        tokio::time::sleep(std::time::Duration::from_millis(millis)).await;
+        sleep(Duration::from_millis(millis)).await;
         // This fails if the server has dropped the connection.
         imap.send(b"a1 NOOP\r\n").await;
     }

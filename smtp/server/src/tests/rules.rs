@@ -592,7 +592,7 @@ async fn enforced_rule_keeps_a_queued_copy_in_junk_from_level_16() {
 async fn enforced_junk_is_not_queued_while_the_level_is_unknown() {
     let rig = Rig::open().await;
     enforce(&rig, Action::Junk, Conditions { origin: Origin::Any, ..subject() }).await;
-    let mut user = super::submission::user(&rig).await;
+    let mut user = user(&rig).await;
     user.talk(&format!(
         "C: MAIL FROM:<{USER1}>\nS: 250\nC: RCPT TO:<{USER2}>\nS: 250\nC: DATA\nS: 354\nSubject: offer"
     ))

@@ -151,12 +151,12 @@ async fn slow_server_delays_unknown_users_too() {
     let node = site.node();
     site.source.set_delay(Duration::from_millis(2500));
     for user in [ANN, "nobody@a.test"] {
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         assert_eq!(node.open(user, "wrong").await, Err(Credentials));
         assert!(started.elapsed() >= Duration::from_secs(3), "{user}");
     }
     sleep(MINUTE).await;
-    let started = tokio::time::Instant::now();
+    let started = Instant::now();
     assert_eq!(node.open("other@a.test", "wrong").await, Err(Credentials));
     assert!(started.elapsed() < Duration::from_secs(3));
 }

@@ -454,7 +454,7 @@ async fn spam_reaches_a_back_end_with_one_spam_flag() {
 
 #[tokio::test]
 async fn verified_user_without_an_account_is_recorded() {
-    let world = World::new().await;
+    let mut world = World::new().await;
     world.host(1, saying(&[])).await;
     let mut old = backend(&world, DeliveryProtocol::Lmtp);
     old.imap = old.delivery.as_ref().map(|delivery| delivery.endpoint.clone());
