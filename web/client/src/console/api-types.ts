@@ -7,7 +7,7 @@ export interface Operations {
   "delimiter-show": { request: Record<string, never>; reply: { recipient_delimiters: string }; read_only: true };
   "delimiter-set": { request: { delimiters: string }; reply: { done: boolean }; read_only: false };
   "domain-catch-all": { request: { domain: Domain; target?: Address | null }; reply: { done: boolean }; read_only: false };
-  "domain-backend": { request: { backend?: string | null; domain: Domain }; reply: { done: boolean }; read_only: false };
+  "domain-backend": { request: { backend?: string | null; domain: Domain; force?: boolean }; reply: { done: boolean }; read_only: false };
   "backend-add": { request: { name: string; settings: BackendChange }; reply: { backend: BackendInfo }; read_only: false };
   "backend-set": { request: { name: string; settings: BackendChange }; reply: { backend: BackendInfo }; read_only: false };
   "backend-list": { request: Record<string, never>; reply: { backends: Array<BackendInfo> }; read_only: true };
@@ -132,7 +132,7 @@ export interface Operations {
   "delegation/team-add": { request: { address: Address; members: Array<Address> }; reply: { delegation_reply: DelegationReply }; read_only: false };
   "delegation/team-remove": { request: { address: Address; members: Array<Address> }; reply: { delegation_reply: DelegationReply }; read_only: false };
   "lifecycle/domain-alias-add": { request: { alias: Domain; domain: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
-  "lifecycle/domain-alias-remove": { request: { alias: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
+  "lifecycle/domain-alias-remove": { request: { alias: Domain; force?: boolean }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
   "lifecycle/domain-rename-plan": { request: { from: Domain; to: Domain }; reply: { lifecycle_reply: { domain_rename_plan: DomainRenamePlan } }; read_only: true };
   "lifecycle/domain-rename": { request: { from: Domain; to: Domain }; reply: { lifecycle_reply: { domain_rename: DomainRenameProgress } }; read_only: false };
   "lifecycle/account-rename": { request: { from: Address; keep_old_address?: boolean; to: Address }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
