@@ -12,6 +12,8 @@ pub trait MigrationHost: Send + Sync + 'static {
     fn handle(&self, request: AdminRequest) -> BoxFuture<'_, Result<AdminReply, AdminError>>;
     /// True if the account has a migration that has not ended.
     fn is_migrating(&self, account: AccountId) -> BoxFuture<'_, Result<bool, AdminError>>;
+    /// True if the account has been cut over, and its migration has not ended.
+    fn is_cut_over(&self, account: AccountId) -> BoxFuture<'_, Result<bool, AdminError>>;
     /// Returns an account whose migration from this back end has not ended, if there is one.
     fn migrating_from(&self, backend: String)
     -> BoxFuture<'_, Result<Option<Address>, AdminError>>;

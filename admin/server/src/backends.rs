@@ -185,6 +185,15 @@ impl RequestHandler {
                 "{address} is in a cutover or rollback: wait for it to end, or pass --force"
             )));
         }
+        if record.home.is_here()
+            && let Some(migrations) = self.host.migrations()
+            && migrations.is_cut_over(record.id).await?
+        {
+            return Err(AdminError::Refused(format!(
+                "{address} has been cut over, and its migration is still open: to return it with \
+                 its newer mail, run `mailrook migrate rollback {address}`"
+            )));
+        }
         if !force
             && let Some(migrations) = self.host.migrations()
             && migrations.is_migrating(record.id).await?
@@ -192,6 +201,16 @@ impl RequestHandler {
             return Err(AdminError::Refused(format!(
                 "{address} is being migrated: use `mailrook migrate cutover`, `rollback`, `cancel` \
                  or `finish`"
+            )));
+        }
+        if !force
+            && home.is_here()
+            && let Some(ExternalHome { backend, .. }) = record.home.external()
+            && self.known_backend(backend).await?.backend.takes_logins()
+        {
+            return Err(AdminError::Refused(format!(
+                "{address} would no longer see its mail at back end {backend}: move it with \
+                 `mailrook migrate start {address}`, or pass --force"
             )));
         }
         if home.is_here() {

@@ -66,6 +66,14 @@ impl MigrationHost for MigrationService {
         async move { Ok(self.find(account).await?.is_some_and(|it| !it.has_ended())) }.boxed()
     }
 
+    fn is_cut_over(&self, account: AccountId) -> BoxFuture<'_, Result<bool, AdminError>> {
+        async move {
+            let record = self.find(account).await?;
+            Ok(record.is_some_and(|it| !it.has_ended() && it.phase.lives_here()))
+        }
+        .boxed()
+    }
+
     fn migrating_from(
         &self,
         backend: String,

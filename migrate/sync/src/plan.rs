@@ -120,7 +120,8 @@ impl Plan {
     pub fn check_reserved_name(&self) -> Result<(), SyncError> {
         if self.folders.iter().any(|folder| is_retained(&folder.name)) {
             return Err(SyncError::Refused(format!(
-                "the folder name {RETAINED:?} is reserved; rename the folder on the old server"
+                "the folder name {RETAINED:?} is reserved; rename the folder on the old server, \
+                 where an earlier rollback may have created it to save mail"
             )));
         }
         Ok(())

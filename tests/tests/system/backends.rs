@@ -165,7 +165,7 @@ fn passwords_verified_by_dovecot_still_log_in_when_it_is_down() {
     smtp.send_stuffed("max@old.test", &[&node.info().accounts[0].user], message).unwrap();
 
     for users in ["old.test", "ann@old.test", "bob@old.test", "eve@old.test", "max@old.test"] {
-        ok(&node, &format!("backend unassign {users}"));
+        ok(&node, &format!("backend unassign {users} --force"));
     }
     assert!(log_in("bob", "wrong").contains("a NO [AUTHENTICATIONFAILED]"));
     assert!(log_in("bob", "secret-bob").contains("a OK"));

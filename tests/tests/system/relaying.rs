@@ -106,7 +106,7 @@ fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment()
     wait_until(LONG, "a deferral", is_deferred).unwrap();
     run(&node, &format!("queue delete --from {ANN} --bounce --yes"));
     smtp.send_stuffed(far, &[BOB], &message(far, "queued")).unwrap();
-    run(&node, &format!("backend unassign {BOB}"));
+    run(&node, &format!("backend unassign {BOB} --force"));
     old.restart().unwrap();
     let is_empty = || {
         run(&node, "queue retry --all");

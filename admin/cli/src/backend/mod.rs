@@ -99,7 +99,7 @@ pub enum Command {
         /// Address of an account, or a domain
         #[arg(value_name = "ADDRESS|DOMAIN", value_parser = Users::parse)]
         users: Users,
-        /// Proceed even if the account is in a cutover, or users without an account get mail
+        /// Proceed even if the account has not been migrated, or users without an account get mail
         #[arg(long)]
         force: bool,
     },
@@ -180,7 +180,10 @@ fn assign(
     let said = match (&users, &backend) {
         (Users::Account(address), Some(name)) => format!("{address} is hosted on back end {name}."),
         (Users::Account(address), None) => {
-            format!("{address} is hosted in this cluster, with only the mail that is already here.")
+            format!(
+                "{address} is hosted in this cluster, with only the mail that is already here.\n\
+                 To undo that: mailrook backend assign NAME {address}"
+            )
         }
         (Users::Domain(domain), Some(name)) => {
             format!("Users of {domain} without an account are routed to back end {name}.")

@@ -105,7 +105,9 @@ impl Report {
         migration.pending
             || match self.action {
                 None => !migration.has_problem() && state != Cancelled,
-                Some(MigrationAction::Cutover { .. }) => matches!(state, CutOver | Finished),
+                Some(MigrationAction::Cutover { .. }) => {
+                    state == Finished || state == CutOver && migration.error.is_none()
+                }
                 Some(MigrationAction::Rollback { .. }) => state == RolledBack,
                 Some(MigrationAction::Cancel) => state == Cancelled,
                 // A forced finish also dismisses the items that a forced rollback has left.
@@ -191,12 +193,14 @@ mod tests {
     fn exit_status_follows_the_state_that_was_reached() {
         let cutover = Some(MigrationAction::Cutover { rollback_seconds: 60, force: false });
         let cut_over = MigrationInfo { state: MigrationState::CutOver, ..migration("a") };
+        let broken = MigrationInfo { error: Some("refused".to_owned()), ..cut_over.clone() };
         let incomplete = MigrationInfo { failed: 1, ..migration("a") };
         for (action, reached, failed) in [
             (None, Some(migration("a")), 0),
             (None, Some(incomplete), 1),
             (None, None, 1),
             (cutover, Some(cut_over), 0),
+            (cutover, Some(broken), 1),
             (cutover, Some(migration("a")), 1),
         ] {
             assert_eq!(report(action, reached).failed_accounts(), failed);

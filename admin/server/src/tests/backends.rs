@@ -80,7 +80,10 @@ async fn a_home_is_set_and_shown() {
     assert_eq!(added["note"], "u@a.test had no account, and one was added.");
     let list = server.ask(json!({"command": "account-list"})).await;
     assert_eq!(list["accounts"][0]["home"]["backend"], "old");
-    let here = server.ask(home(None)).await;
+    let hidden = server.ask(home(None)).await;
+    assert!(hidden["refused"].to_string().contains("migrate start u@a.test"), "{hidden}");
+    let unassign = json!({"command": "account-home", "address": "u@a.test", "force": true});
+    let here = server.ask(unassign.clone()).await;
     assert_eq!(here["account"]["user"], "u@a.test");
     assert_eq!(here["account"]["home"], Value::Null);
 
@@ -99,7 +102,7 @@ async fn a_home_is_set_and_shown() {
     let store: &dyn Mailstore = &server.twin;
     let fence = store.read_account(id, adoption_query::fence(id)).await.unwrap();
     assert!(matches!(fence, Some(Some(fence)) if fence.is_exclusive));
-    server.ask(home(None)).await;
+    server.ask(unassign).await;
     assert!(!import.fence().await.unwrap().unwrap().is_exclusive);
 }
 
@@ -115,8 +118,7 @@ async fn a_rename_never_changes_the_login_name_at_a_back_end() {
         ("u@a.test", Some("old"), Some("u"), "v@a.test", None),
         ("restoring-7@a.test", Some("old"), None, "w@a.test", None),
     ] {
-        let home =
-            json!({"command": "account-home", "address": from, "backend": backend, "login": login});
+        let home = json!({"command": "account-home", "address": from, "backend": backend, "login": login, "force": true});
         server.ask(home).await;
         let rename = json!({"command": "account-rename", "from": from, "to": to});
         let reply = server.ask(rename).await;
@@ -157,7 +159,7 @@ async fn import_adopts_a_new_account_but_not_one_that_has_moved_here() {
     server.ask(import(None)).await;
     let reply = server.ask(import(Some("old"))).await.to_string();
     assert!(reply.contains("assigned to back end old"), "{reply}");
-    server.ask(json!({"command": "account-home", "address": "u@a.test"})).await;
+    server.ask(json!({"command": "account-home", "address": "u@a.test", "force": true})).await;
     let deferring = unfinished_domains(&server.twin).await.unwrap();
     assert_eq!(deferring.len(), 1);
     mark_domains(&server.twin, &deferring, false).await.unwrap();

@@ -105,6 +105,8 @@ fn mbsync_and_mpop_download_nothing_again_and_keep_their_passwords() {
     assert!(text_of(&bypass).contains("is being migrated"));
 
     println!("{}", site.ok("migrate cutover --domain example.test"));
+    let bypass = site.run(&format!("backend assign old {} --force", account.user));
+    assert!(text_of(&bypass).contains("migrate rollback"));
     assert!(text_of(&site.run("backend remove old")).contains("in use by the migration"));
     site.ok("migrate finish --domain example.test");
     // Only the imported hash can now tell that the password is right.
@@ -135,7 +137,7 @@ fn cancelled_migration_can_be_restarted_or_leave_the_account_local() {
         expect_success(&site.migrate("start"));
         expect_success(&site.migrate("cancel"));
     }
-    site.ok(&format!("backend unassign {}", account.user));
+    site.ok(&format!("backend unassign {} --force", account.user));
     let port = site.node.ports().imap;
     let mut imap = Imap::login(port, &account.user, &account.password).unwrap();
     imap.append("INBOX", "", mail(3).as_bytes()).unwrap();
