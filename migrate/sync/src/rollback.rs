@@ -411,8 +411,10 @@ impl Pass<'_> {
             // Duplicates that were never copied are no deletions, but new rights would expose them.
             let mut deleted = rest.clone();
             if is_view(plan, &link) && !rest.is_empty() {
-                let ordinary = self.ordinary_folders(plan).await?;
-                let duplicates = Box::pin(self.with_originals(deleted, &ordinary)).await?;
+                let mut folders = self.ordinary_folders(plan).await?;
+                // A message that was copied late has another UID here.
+                folders.push(folder.clone());
+                let duplicates = Box::pin(self.with_originals(deleted, &folders)).await?;
                 deleted = rest.difference(&duplicates);
             }
             if !deleted.is_empty() {
