@@ -269,6 +269,7 @@ mod tests {
              base_dn = 'dc=a'\nca_file = 'c'\ngroup_domain = 'g.test'\n",
         );
         (new.filter, new.sieve, new.ldap) = (more.filter, more.sieve, more.ldap);
+        new.quota = more.quota;
         // A file cannot have it beside an access key.
         new.backup.s3_instance_role = true;
         new.store.create = false;

@@ -412,6 +412,15 @@ mod tests {
         let store = mailrook_store_memory::MemoryCluster::new();
         let hostname = Domain::parse("example.test").unwrap();
         store.command(MetaCommand::AddDomain(hostname.clone())).await.unwrap();
+        let first = mailrook_store_api::meta::NewAccount {
+            address: Address::parse("ann@example.test").unwrap(),
+            credential: None,
+            quota_storage_bytes: None,
+            quota_messages: None,
+        };
+        let address = first.address.clone();
+        store.command(MetaCommand::AddAccount(first)).await.unwrap();
+        store.command(MetaCommand::RemoveAccount(address)).await.unwrap();
         let lookup = RecipientLookup {
             directory: &store,
             hostname: &hostname,

@@ -31,6 +31,13 @@ impl SmtpFilter for Sorter {
     ) -> Option<Box<dyn FilterSession>> {
         Some(Box::new(self.clone()))
     }
+
+    fn open_lmtp_session(
+        &self,
+        client: &mail_filter::SmtpConnectionInfo,
+    ) -> Option<Box<dyn FilterSession>> {
+        self.open_session(client)
+    }
 }
 
 impl FilterSession for Sorter {
@@ -218,7 +225,7 @@ async fn copy_for_a_full_added_recipient_is_queued() {
 
 #[tokio::test]
 async fn queued_copy_for_an_added_recipient_bounces_only_after_a_redirect() {
-    for (removal, bounces) in [(String::new(), false), (format!("-{ONE}\n"), true)] {
+    for (removal, bounces) in [(String::new(), false), (format!("-{ONE}\n+{TWO}\n"), true)] {
         let rig = rig().await;
         let text = format!("{removal}&small@example.test\n{}", "x".repeat(1_000));
         client(&rig).await.message(ONE, &text, "250").await;
