@@ -370,7 +370,7 @@ pub enum ShardQuery {
         /// Offsets in the body.
         range: Range<u32>,
     },
-    /// Whether a delivery has the given key. Answered by [`ShardAnswer::HasDelivery`].
+    /// Looks for a delivery with the given key. Answered by [`ShardAnswer::HasDelivery`].
     /// Since [`Feature::DeliveryLookup`](mailrook_types::Feature::DeliveryLookup).
     HasDelivery {
         /// Account to query.

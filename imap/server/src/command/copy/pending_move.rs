@@ -35,7 +35,7 @@ pub(super) struct PendingMove<'t> {
     tables: Option<&'t dyn SharedTables>,
     key: Vec<u8>,
     to: (AccountId, MailboxId),
-    /// What earlier attempts between these mailboxes have left unfinished.
+    /// Unfinished work of earlier attempts between these mailboxes.
     earlier: Option<Row>,
 }
 
