@@ -73,10 +73,12 @@ impl ClusterPeers {
         present.map(|(id, known)| (id, known.name)).collect()
     }
 
-    /// Describes why peers are unreachable, one clause per node; empty if all are reachable.
+    /// Describes why peers are unreachable, one clause per node and failed seed; empty if all are reachable.
     pub fn troubles(&self) -> String {
         let away = self.others().into_iter().filter(|node| node.link != UP);
-        away.map(|node| node.in_words()).collect::<Vec<_>>().join("; ")
+        let seeds = self.failed_seeds().into_iter();
+        let seeds = seeds.map(|(seed, cause)| format!("cluster.seeds: {seed} ({cause})"));
+        away.map(|node| node.in_words()).chain(seeds).collect::<Vec<_>>().join("; ")
     }
 
     /// Running peers that are refused because their release is too old.
