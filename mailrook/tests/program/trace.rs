@@ -86,7 +86,7 @@ fn message_trace_login_history_and_audit_log_survive_node_loss() {
     let entry = |command: &str| entries.iter().find(|entry| entry["command"] == command);
     let quota = entry("account-quota").unwrap();
     assert_eq!(quota["outcome"], "done");
-    assert_eq!(quota["subject"], format!("{user}: bytes 5000000, messages default"));
+    assert_eq!(quota["subject"], format!("{user}: bytes 5000000, messages unchanged"));
     let me = std::process::Command::new("id").arg("-un").output().unwrap();
     assert_eq!(quota["actor"], String::from_utf8_lossy(&me.stdout).trim());
     assert_eq!(entry("account-disable").unwrap()["outcome"], "refused");

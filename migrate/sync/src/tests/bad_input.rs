@@ -292,13 +292,14 @@ async fn with_view(views: &tempfile::TempDir) -> (Server, Rig) {
 async fn rollback_fails_if_only_a_virtual_folder_has_a_message() {
     let views = tempfile::tempdir().unwrap();
     let (_server, mut rig) = with_view(&views).await;
+    let mut worker = rig.worker();
+    // The view's messages are copied, because it is not marked yet.
+    assert_eq!(complete(worker.final_delta().await).copied, 8);
+    worker.release().await.unwrap();
     edit(&rig, |line| {
         is_list_of(line, "Virtual/View").then(|| "* LIST (\\All) \"/\" Virtual/View\r\n".to_owned())
     });
     let mut worker = rig.worker();
-    assert_eq!(complete(worker.final_delta().await).copied, 4);
-    worker.release().await.unwrap();
-    rig.append_here("Virtual/View", 3).await.unwrap();
     let (mailbox, uids) = (rig.folder("Work").await.id, uids(&[1]));
     let remove = AccountOperation::Remove { mailbox, uids };
     rig.execute(remove).await.unwrap();

@@ -350,19 +350,19 @@ test("another program's encoded label is renamed, and its reply without a prefix
     bodyValues: { 1: { value } },
   });
   await page.goto(new URL(page.url()).origin);
-  await link("b&apw-ro").click();
+  await link("büro").click();
   await expectRow(1, "Gern");
   await button("More").click();
   await button("Edit label").click();
-  await page.getByLabel("Name").fill("Büro");
+  await page.getByLabel("Name").fill("Kontor");
   await button("Save").click();
   const stored = async () =>
     (await cluster.call<{ list: LabelDefinition[] }>(anna, "Label/get", { ids: null })).list.map(
       ({ keyword, name }) => `${keyword} ${name}`,
     );
-  await expectSoon(stored, ["b&apw-ro Büro"]);
+  await expectSoon(stored, ["b&apw-ro Kontor"]);
   await page.reload();
-  await link("Büro").click();
+  await link("Kontor").click();
   await row(1).getByText("Gern").click();
   await page.locator(".quote-fold").waitFor();
 });
