@@ -212,7 +212,12 @@ fn damaged_shard_of_a_running_server_is_restored_in_place() {
     damage_indexes(&site.machines.data(&format!("n1/store/groups/{shard}")), 5);
     site.machines.nodes[0].serve();
     site.node().until_started();
-    site.node().retry(&["cluster", "scrub"]);
+    wait_until(TIMEOUT, "the scrub", || {
+        site.node().retry(&["cluster", "scrub"]);
+        let log = fs::read_to_string(site.node().config().with_extension("log")).unwrap();
+        log.contains("the scrub found damage").then_some(()).ok_or(log)
+    })
+    .unwrap();
     site.node().until_status(ADVICE);
     site.deliver_to(USERS[1], "on the intact shard");
     expect_refusal_without_key(&site, "Add --key");

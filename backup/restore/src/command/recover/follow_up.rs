@@ -75,7 +75,14 @@ impl Recover<'_> {
             summary.merged.push(Merge { server, target, identity, context, dry_run }.run(history)?);
         }
         if server.reports_damage()? {
-            summary.merged.push(repair_bodies(server, target, identity, context, dry_run)?);
+            let repair = repair_bodies(server, target, identity, context, dry_run)?;
+            if repair.text().is_empty() {
+                summary.say(
+                    "Some damage is not located yet. Run `mailrook cluster scrub`, and then this \
+                     command again.",
+                );
+            }
+            summary.merged.push(repair);
         }
         Ok(())
     }
