@@ -408,17 +408,12 @@ impl Pass<'_> {
         let mut rest = listing.uids.intersection(&link.accounted).difference(&kept);
         // Expunging from a virtual folder, such as Gmail's All Mail, deletes the originals.
         if is_virtual(plan, &link) {
-            // Duplicates that were never copied are no deletions, but new rights would expose them.
-            let mut deleted = rest.clone();
-            if is_view(plan, &link) && !rest.is_empty() {
-                let mut folders = self.ordinary_folders(plan).await?;
-                // A message that was copied late has another UID here.
-                folders.push(folder.clone());
-                let duplicates = Box::pin(self.with_originals(deleted, &folders)).await?;
-                deleted = rest.difference(&duplicates);
-            }
-            if !deleted.is_empty() {
-                let reason = "messages that were deleted here stay there: the folder seems virtual";
+            if !rest.is_empty() {
+                // A view's duplicates were never copied, so they are not deletions.
+                let reason = match is_view(plan, &link) {
+                    true => "the folder seems virtual, so it keeps the messages that it lacks here",
+                    false => "messages that were deleted here stay there: the folder seems virtual",
+                };
                 self.report.note(folder_item(&link.source), reason);
             }
             return Ok(rest.is_empty());
