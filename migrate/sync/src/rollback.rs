@@ -411,7 +411,7 @@ impl Pass<'_> {
             if !rest.is_empty() {
                 // A view's duplicates were never copied, so they are not deletions.
                 let reason = match is_view(plan, &link) {
-                    true => "the folder seems virtual, so it keeps the messages that it lacks here",
+                    true => "messages that it lacks here stay there: the folder seems virtual",
                     false => "messages that were deleted here stay there: the folder seems virtual",
                 };
                 self.report.note(folder_item(&link.source), reason);
