@@ -66,7 +66,13 @@ async fn restarted_peer_is_up_again() {
     again.knows(&one);
     again.until(one.id, LinkState::Up).await;
     one.until(two.id, LinkState::Up).await;
-    assert_eq!(one.ask(&again, TrafficClass::Store, "echo x").await, Ok("x".into()));
+    let ask = || one.ask(&again, TrafficClass::Store, "echo x");
+    let answer = match ask().await {
+        // The link state does not wait for the end of this class's old connection.
+        Err(NodeCallError::OutcomeUnknown { .. }) => ask().await,
+        answer => answer,
+    };
+    assert_eq!(answer, Ok("x".into()));
     let after = one.network.peers()[0].incarnation;
     assert_ne!(before, after);
     assert_eq!(after, Some(again.network.incarnation()));
