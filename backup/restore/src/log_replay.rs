@@ -135,7 +135,9 @@ pub(super) fn is_addition(command: &ShardCommand) -> bool {
         ShardCommand::Account(command) => matches!(
             command.operation,
             AccountOperation::Account(
-                AccountAdminOperation::Create { .. } | AccountAdminOperation::SetQuota(_)
+                AccountAdminOperation::Create { .. }
+                    | AccountAdminOperation::CreateWithRetention { .. }
+                    | AccountAdminOperation::SetQuota(_)
             ) | AccountOperation::CreateMailbox(_)
                 | AccountOperation::Append(_)
                 | AccountOperation::AppendUploaded { .. }

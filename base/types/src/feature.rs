@@ -154,6 +154,8 @@ features! {
     DeliveryLookup = 16, "looking up a delivery by its key";
     QuotaChanges = 16, "changing one limit of a quota";
     QuotaAllowances = 16, "exempting removed mail from the quota";
+    KeptMail = 16, "keeping deleted mail, and legal holds";
+    Standby = 16, "a standby node";
 }
 
 impl Feature {

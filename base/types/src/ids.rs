@@ -12,9 +12,10 @@ macro_rules! numeric_id {
         pub struct $name(pub u64);
 
         impl $name {
-            /// Parses only the canonical display form, so that each id has exactly one text.
+            /// Parses only the canonical display form, so that each id has exactly one text. The
+            /// largest number is reserved for the store's own use, and no client may name it.
             pub fn parse(text: &str) -> Option<$name> {
-                parse_decimal(text.strip_prefix($prefix)?).map($name)
+                parse_decimal(text.strip_prefix($prefix)?).filter(|id| *id < u64::MAX).map($name)
             }
         }
 

@@ -90,3 +90,15 @@ impl SpecialUse {
         ),
     ];
 }
+
+impl crate::MailboxName {
+    /// True for a name that clients give their own trash, at the top level or below INBOX.
+    ///
+    /// Replicas must agree on this, so the usual names of the trash never change.
+    pub fn is_usual_trash(&self) -> bool {
+        let name = self.as_str();
+        let name = name.strip_prefix("INBOX/").unwrap_or(name).to_lowercase();
+        let mut lists = SpecialUse::USUAL_NAMES.iter();
+        lists.any(|(of, names)| *of == SpecialUse::Trash && names.contains(&name.as_str()))
+    }
+}

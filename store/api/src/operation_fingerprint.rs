@@ -53,6 +53,7 @@ impl OperationFingerprint {
             | AccountOperation::Sieve(_)
             | AccountOperation::Adopt(_)
             | AccountOperation::Contacts(_)
+            | AccountOperation::Retention(_)
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::RestoreNumbers { .. } => None,

@@ -8,6 +8,7 @@ use mailrook_mailbox::{
 };
 use mailrook_meta::{AccountRecord, MetaCommand, meta_query};
 use mailrook_quota::{UNLIMITED, effective_limit};
+use mailrook_retention::RetentionPolicy;
 use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{StoreError, default_mailboxes};
 use mailrook_types::{AccountId, Domain, Feature, ShardId};
@@ -117,10 +118,15 @@ impl StoreClient {
     /// completes it. Returns false if the shard reports that the account was removed after `record`
     /// was read.
     pub(crate) async fn create_on_shard(&self, record: &AccountRecord) -> Result<bool, StoreError> {
-        let change = AccountAdminOperation::Create {
-            mailboxes: default_mailboxes(),
-            quota: effective_limit(self, record).await?,
+        let policy = match self.is_enabled(Feature::KeptMail).await? {
+            true => RetentionPolicy::read(self, record).await?,
+            false => RetentionPolicy::default(),
         };
+        let change = AccountAdminOperation::create(
+            default_mailboxes(),
+            effective_limit(self, record).await?,
+            policy.retention(&Default::default()),
+        );
         match self.change_whole(record.id, record.shard, change).await? {
             Ok(_) => {
                 self.cache_shard(record.id, record.shard);

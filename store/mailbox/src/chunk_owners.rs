@@ -6,7 +6,7 @@ use std::{
 };
 
 use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
-use mailrook_types::{AccountId, BlobHash, MailboxId, UploadId};
+use mailrook_types::{AccountId, BlobHash, UploadId};
 
 use crate::{
     AccountMoveStage, body,
@@ -172,7 +172,7 @@ fn locate(
     limit: usize,
 ) -> Result<Vec<ChunkOwner>, KvError> {
     let prefix = key::account_table_prefix(account, account_table::NAME);
-    let mut names: BTreeMap<MailboxId, String> = BTreeMap::new();
+    let mut names = BTreeMap::from([(crate::KEPT_MAILBOX_ID, "(kept mail)".to_owned())]);
     for (key, value) in all_key_values(view, KeySpace::Index, &prefix)? {
         let name = String::from_utf8_lossy(&key[prefix.len()..]).into_owned();
         names.insert(NameRecord::decode(&value)?.mailbox, name);

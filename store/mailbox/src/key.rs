@@ -37,6 +37,10 @@
 //! | Index | `10` account `1e` key | contact card |
 //! | Index | `10` account `1f` version | ID of the card whose last change has this version |
 //! | Index | `10` account `20` version | ID of the card that was destroyed at this version |
+//! | Index | `10` account `21` message | folder that the message has left, and its UID if it is kept |
+//! | Index | `10` account `22` mailbox | state of the mailbox when the messages left it that are still to be purged |
+//! | Index | `10` account `23` mailbox | name that the mailbox had before it was moved into the trash |
+//! | Index | `10` account `24` mailbox hash | body that an administrator has removed, under the mailbox of the kept mail |
 //! | Detail | `10` account `01` message | envelope, structure, prefix |
 //! | Detail | `10` account `02` message | search signature |
 //!
@@ -129,6 +133,10 @@ pub(crate) mod account_table {
     pub(crate) const CARD: u8 = 0x1e;
     pub(crate) const CHANGED_CARD: u8 = 0x1f;
     pub(crate) const DESTROYED_CARD: u8 = 0x20;
+    pub(crate) const REMOVAL: u8 = 0x21;
+    pub(crate) const PURGE_NOTE: u8 = 0x22;
+    pub(crate) const FORMER_NAME: u8 = 0x23;
+    pub(crate) const REMOVED_BODY: u8 = 0x24;
 }
 
 /// Tables of an account in the detail space.
@@ -242,6 +250,17 @@ pub(crate) fn from_modseq(
 
 pub(crate) fn message(account: AccountId, message: u64) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::MESSAGE).u64(message).0
+}
+
+/// Key of the record of the mailboxes that a message has left.
+pub(crate) fn removal(account: AccountId, message: u64) -> Vec<u8> {
+    KeyBuilder::of_account(account, account_table::REMOVAL).u64(message).0
+}
+
+/// Key of the mark on a body that an administrator has removed.
+pub(crate) fn removed_body(account: AccountId, hash: &BlobHash) -> Vec<u8> {
+    let table = KeyBuilder::of_account(account, account_table::REMOVED_BODY);
+    table.u64(crate::KEPT_MAILBOX_ID.0).with(&hash.0).0
 }
 
 pub(crate) fn delivery(account: AccountId, mailbox: MailboxId, key: &DeduplicationKey) -> Vec<u8> {

@@ -27,6 +27,7 @@ mod emails;
 mod expiry;
 mod export;
 mod field_reader;
+mod kept;
 mod key;
 mod mailbox_edit;
 mod mailbox_names;
@@ -70,6 +71,7 @@ pub use export::{
 };
 pub use mailrook_shard::*;
 pub use part::{AttachmentUsage, PART_KEYS, attachment_usage, mark_part_lost};
+pub use purge::finish_purges;
 pub use query_handler::{NoOpCheck, answered_version, execute_query, mailbox_version};
 pub use queue::edit::kept_original_body;
 pub use replay::{

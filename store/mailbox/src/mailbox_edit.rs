@@ -12,6 +12,7 @@ use mailrook_types::{Keyword, MailboxId, SystemFlags, Uid, UidSet};
 use crate::{
     CommandRefusal,
     field_reader::Damage,
+    kept,
     key::{self, account_table},
     limits::{HISTORY_RECORDS_MAX, KEYWORDS_MAX, MESSAGES_MAX},
     mailbox_reader::{MailboxReader, UidSelection, uid_set},
@@ -252,6 +253,7 @@ impl MailboxEdit {
             return Ok(UidSet::new());
         }
         let modseq = account.modseq();
+        kept::folders::note_removal(account, self.id, self.record.special_use)?;
         for (block, bits) in gone {
             let mut edit = BlockEdit::open(account, self.id, *block)?;
             let size_bytes = self.size_of_messages(account, *block, bits, &edit.record)?;
@@ -361,7 +363,7 @@ impl BlockEdit {
         Ok(BlockEdit { record, block, stored })
     }
 
-    fn add(&mut self, uid: u32, entry: &IndexRecord) {
+    pub(crate) fn add(&mut self, uid: u32, entry: &IndexRecord) {
         self.record.uids.insert(uid);
         self.record.size_bytes += u64::from(entry.size);
         self.record.set_flags(uid, entry);

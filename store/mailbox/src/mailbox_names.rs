@@ -6,7 +6,7 @@ use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, SpecialUse, UidValidity};
 
 use crate::{
-    CommandRefusal, MailboxRef, access, emails,
+    CommandRefusal, MailboxRef, access, emails, kept,
     key::{self, account_table},
     limits::{DELETED_MAILBOXES_MAX, MAILBOXES_MAX, SUBSCRIPTIONS_MAX},
     mailbox_edit::MailboxEdit,
@@ -52,6 +52,7 @@ pub(crate) fn open_mailbox(
     let id = match mailbox {
         MailboxRef::Id(id) => *id,
         MailboxRef::Name(name) => require_mailbox(account, name)?,
+        MailboxRef::Kept { .. } => return Err(CommandRefusal::NoSuchMailbox.into()),
     };
     MailboxEdit::open(account, id)
 }
@@ -114,7 +115,7 @@ pub(crate) fn subscriptions(
     Ok(found)
 }
 
-fn parse(bytes: &[u8]) -> Result<MailboxName, KvError> {
+pub(crate) fn parse(bytes: &[u8]) -> Result<MailboxName, KvError> {
     let name = std::str::from_utf8(bytes).ok().and_then(|text| MailboxName::parse(text).ok());
     name.ok_or_else(|| KvError::Damaged("a stored mailbox name is invalid".to_owned()))
 }
@@ -176,19 +177,10 @@ pub(crate) fn create(
     account.record.next_mailbox += 1;
     account.record.mailboxes += 1;
     let record = MailboxRecord {
-        uid_validity: next_uid_validity(account),
-        uid_next: 1,
         highest_modseq: account.modseq(),
-        history_floor: ModSeq::ZERO,
-        history_records: 0,
-        messages: 0,
-        unseen: 0,
-        deleted: 0,
-        size_bytes: 0,
         special_use,
-        keywords: 0,
         skips: account.record.skips,
-        adoption: None,
+        ..MailboxRecord::empty(next_uid_validity(account))
     };
     account.record.special_uses.extend(special_use.map(|used| (used, id)));
     let modseq = account.modseq().0;
@@ -225,12 +217,14 @@ pub(crate) fn delete(
     account.record.messages -= record.messages;
     account.record.storage_bytes -= record.size_bytes;
     account.record.special_uses.retain(|(_, used_by)| *used_by != id);
+    let is_kept = kept::folders::note_removal(account, id, record.special_use)?;
     let keys = [
-        key::name(account.id, name),
-        key::mailbox_entry(account.id, account_table::MAILBOX, id),
-        key::mailbox_entry(account.id, account_table::KEYWORDS, id),
+        Some(key::name(account.id, name)),
+        Some(key::mailbox_entry(account.id, account_table::MAILBOX, id)),
+        // The purge needs the keywords of kept mail, and deletes them afterwards.
+        (!is_kept).then(|| key::mailbox_entry(account.id, account_table::KEYWORDS, id)),
     ];
-    for key in keys {
+    for key in keys.into_iter().flatten() {
         if let Some(stored) = account.get(&key)? {
             account.delete(key, &stored);
         }

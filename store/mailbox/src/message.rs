@@ -1,7 +1,7 @@
 //! Messages of an account, independent of the mailboxes that contain them.
 
-use mailrook_kv::{KeySpace, KvError, SpaceChange};
-use mailrook_types::{BlobHash, MailboxId};
+use mailrook_kv::{KeySpace, KvError, ReadView, SpaceChange};
+use mailrook_types::{AccountId, BlobHash, MailboxId};
 
 use crate::{
     NewMessageBody, body, emails,
@@ -108,39 +108,74 @@ pub(crate) fn add_references(
     Ok(())
 }
 
-/// Removes a mailbox's reference to a message. Removing the last reference deletes the message and
-/// releases its body.
-pub(crate) fn release_reference(
-    account: &mut AccountEdit<'_>,
+/// Message whose record a command is about to change.
+pub(crate) struct MessageEdit {
+    pub record: MessageRecord,
     id: u64,
-    (mailbox, uid): (MailboxId, u32),
-) -> Result<RemovedEmail, KvError> {
-    let key = key::message(account.id, id);
-    let old = account.get(&key)?.ok_or(NOT_HERE)?;
-    let mut record = MessageRecord::decode(&old)?;
-    let removed = RemovedEmail {
-        message: id,
-        created: record.email.as_ref().map_or(0, |email| email.created),
-        thread: record.email.as_ref().map_or(0, |email| email.thread),
-    };
-    if record.refs > 1 {
-        record.refs -= 1;
-        if let Some(email) = &mut record.email {
-            email.remove_copy(mailbox, uid);
+    stored: Vec<u8>,
+}
+
+impl MessageEdit {
+    pub(crate) fn open(
+        view: &dyn ReadView,
+        account: AccountId,
+        id: u64,
+    ) -> Result<MessageEdit, KvError> {
+        let stored = view.get(KeySpace::Index, &key::message(account, id))?.ok_or(NOT_HERE)?;
+        Ok(MessageEdit { record: MessageRecord::decode(&stored)?, id, stored })
+    }
+
+    /// Returns the message's entry for the history of removed emails.
+    pub(crate) fn as_removed(&self) -> RemovedEmail {
+        let email = self.record.email.as_ref();
+        RemovedEmail {
+            message: self.id,
+            created: email.map_or(0, |email| email.created),
+            thread: email.map_or(0, |email| email.thread),
         }
-        account.put(key, Some(&old), record.encode());
-        return Ok(removed);
     }
-    account.delete(key, &old);
-    for part in [detail_table::DETAIL, detail_table::SIGNATURE] {
-        let key = key::message_entry(account.id, part, id);
-        account.view.delete(KeySpace::Detail, key);
+
+    /// Passes a reference on to another mailbox and UID.
+    pub(crate) fn relocate(
+        mut self,
+        account: &mut AccountEdit<'_>,
+        from: (MailboxId, u32),
+        to: (MailboxId, u32),
+    ) {
+        if account.record.emails.is_some() {
+            let email = self.record.email.get_or_insert_default();
+            email.remove_copy(from.0, from.1);
+            email.add_copy(to.0, to.1);
+        }
+        account.put(key::message(account.id, self.id), Some(&self.stored), self.record.encode());
     }
-    if let Some(email) = &record.email {
-        threads::leave(account, id, email)?;
+
+    /// Removes a mailbox's reference. Removing the last one deletes the message and releases its body.
+    pub(crate) fn release(
+        self,
+        account: &mut AccountEdit<'_>,
+        (mailbox, uid): (MailboxId, u32),
+    ) -> Result<(), KvError> {
+        let MessageEdit { mut record, id, stored } = self;
+        let key = key::message(account.id, id);
+        if record.refs > 1 {
+            record.refs -= 1;
+            if let Some(email) = &mut record.email {
+                email.remove_copy(mailbox, uid);
+            }
+            account.put(key, Some(&stored), record.encode());
+            return Ok(());
+        }
+        account.delete(key, &stored);
+        for part in [detail_table::DETAIL, detail_table::SIGNATURE] {
+            let key = key::message_entry(account.id, part, id);
+            account.view.delete(KeySpace::Detail, key);
+        }
+        if let Some(email) = &record.email {
+            threads::leave(account, id, email)?;
+        }
+        release_body(account, &record.hash)
     }
-    release_body(account, &record.hash)?;
-    Ok(removed)
 }
 
 fn release_body(account: &mut AccountEdit<'_>, hash: &BlobHash) -> Result<(), KvError> {

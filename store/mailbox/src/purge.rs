@@ -2,17 +2,18 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError};
-use mailrook_types::{MailboxId, ModSeq};
+use mailrook_kv::{KeySpace, KvError, StateView, prefix_end};
+use mailrook_types::{AccountId, MailboxId, ModSeq};
 
 use crate::{
     SERVER_MAILBOX_ID, annotation, contact_records, emails,
+    kept::{self, purge::PurgeStep},
     key::{self, ExpiringEntry, account_table},
+    limits::PURGED_MESSAGES_PER_TICK,
     mailbox_edit::{mailbox_key_range, remove_from_changed_index},
     mailbox_reader::MailboxReader,
-    message,
     record::{DeduplicationRecord, IndexRecord, PRESENT},
-    scan::{first_key_values, scan_prefix},
+    scan::{first_key_values, scan, scan_prefix},
     transaction::{AccountEdit, ShardTransaction},
     uid_bitmap::UidBitmap,
 };
@@ -36,6 +37,63 @@ pub(crate) fn purge_some(tx: &mut ShardTransaction<'_>, messages: u32) -> Result
         account.commit();
     }
     Ok(())
+}
+
+/// Completes an account's purges in a copy of its shard, so that all its kept mail can be listed.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn finish_purges(
+    view: &mut StateView<'_>,
+    time_ms: i64,
+    account: AccountId,
+) -> Result<(), KvError> {
+    let mut tx = ShardTransaction::begin(view, time_ms)?;
+    if let Some(mut account) = tx.account(account)?.filter(|it| !it.record.is_moved_or_moving()) {
+        finish(&mut account)?;
+        account.commit();
+    }
+    tx.commit();
+    Ok(())
+}
+
+/// Completes an account's purges, however long that takes. A replica never does this.
+pub(crate) fn finish(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
+    for mailbox in mailboxes_to_purge(account)? {
+        account.queue_purge(mailbox)?;
+        let (queued, mut cursor) = (key::purge_queue(account.id, mailbox), Vec::new());
+        while account.get(&queued)?.is_some() {
+            purge_from_mailbox(account, mailbox, PURGED_MESSAGES_PER_TICK, &mut cursor)?;
+        }
+    }
+    Ok(())
+}
+
+/// Lists the mailboxes that have messages or records to purge.
+pub(crate) fn mailboxes_to_purge(account: &AccountEdit<'_>) -> Result<Vec<MailboxId>, KvError> {
+    let mut found = Vec::new();
+    for part in [account_table::PURGE, account_table::DELETED_MAILBOX] {
+        let prefix = key::account_table_prefix(account.id, part);
+        let end = prefix_end(&prefix);
+        let mut start = prefix.clone();
+        // Seek from mailbox to mailbox, as each may have many records.
+        loop {
+            let mut next = None;
+            scan(account.view.as_read_view(), KeySpace::Index, &start, &end, |key, _| {
+                next = key.get(prefix.len()..).and_then(<[u8]>::first_chunk).copied();
+                Ok(ControlFlow::Break(()))
+            })?;
+            let Some(next) = next else {
+                break;
+            };
+            let mailbox = MailboxId(u64::from_be_bytes(next));
+            found.push(mailbox);
+            start = prefix_end(&key::mailbox_entry(account.id, part, mailbox));
+        }
+    }
+    found.sort_unstable();
+    found.dedup();
+    Ok(found)
 }
 
 /// Queues the server annotations and the contacts of a removed account for purging, as the records
@@ -74,6 +132,7 @@ fn purge_from_mailbox(
     }
     let Some((key, stored)) = first_key_values(account.view.as_read_view(), cursor, &end, 1)?.pop()
     else {
+        kept::folders::forget_removal(account, mailbox)?;
         account.finish_purge(mailbox);
         return Ok(1);
     };
@@ -107,6 +166,7 @@ fn purge_messages(
     let count = entries.len() as u32;
     let first = entries.first().map_or(0, |(uid, ..)| *uid);
     let mut removed = Vec::with_capacity(entries.len());
+    let mut step = PurgeStep::begin(account, mailbox)?;
     for (uid, stored, entry) in entries {
         by_modseq.entry(entry.modseq).or_insert(UidBitmap::EMPTY).insert(uid);
         account.delete(key::index(account.id, mailbox, uid), &stored);
@@ -116,9 +176,9 @@ fn purge_messages(
                 account.delete(key, &stored);
             }
         }
-        let place = (mailbox, uid);
-        removed.push(message::release_reference(account, entry.message, place)?);
+        removed.push(step.release(account, (uid, &entry), modseq)?);
     }
+    step.commit(account);
     emails::note_removed(account, modseq, (mailbox, first), removed)?;
     remove_from_changed_index(account, mailbox, block, &by_modseq)?;
     Ok(count)
@@ -138,12 +198,14 @@ fn purge_deleted_mailbox(
         let count = entries.len() as u32;
         let first = entries.first().map_or(Ok(0), |(key, _)| key::last_u32(key))?;
         let mut removed = Vec::with_capacity(entries.len());
-        for (key, stored) in entries {
-            let (uid, message) = (key::last_u32(&key)?, IndexRecord::decode(&stored)?.message);
-            account.delete(key, &stored);
-            removed.push(message::release_reference(account, message, (mailbox, uid))?);
-        }
         let modseq = emails::modseq_of_deletion(marker_value)?;
+        let mut step = PurgeStep::begin(account, mailbox)?;
+        for (key, stored) in entries {
+            let (uid, entry) = (key::last_u32(&key)?, IndexRecord::decode(&stored)?);
+            account.delete(key, &stored);
+            removed.push(step.release(account, (uid, &entry), modseq)?);
+        }
+        step.commit(account);
         emails::note_removed(account, modseq, (mailbox, first), removed)?;
         return Ok(count);
     }
@@ -156,6 +218,10 @@ fn purge_deleted_mailbox(
         account_table::ANNOTATION,
         account_table::UIDL,
         account_table::ORIGIN,
+        account_table::KEYWORDS,
+        account_table::PURGE_NOTE,
+        account_table::FORMER_NAME,
+        account_table::REMOVED_BODY,
     ] {
         let (start, end) = mailbox_key_range(account, table, mailbox);
         let records = first_key_values(account.view.as_read_view(), &start, &end, messages)?;

@@ -8,6 +8,7 @@ mod adoption;
 mod email_index;
 mod fixed_layout;
 mod message_record;
+mod retention;
 
 use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, decode, encode};
 use mailrook_types::{BlobHash, Keyword, MailboxId, ModSeq, SpecialUse, UidValidity, UploadId};
@@ -29,6 +30,7 @@ pub(crate) use fixed_layout::{
     BlockRecord, DeduplicationRecord, DetailRecord, IndexRecord, NameHistory, NameRecord,
 };
 pub(crate) use message_record::{EmailFields, MessageRecord};
+pub(crate) use retention::{AccountRetention, FormerName, PurgeNote, RemovalRecord};
 
 /// Implements `encode` and `decode` for records that have only one version so far.
 macro_rules! versioned {
@@ -96,7 +98,8 @@ impl<T> WithSkips<T> {
 
 /// Stored form of an account. The third version adds the state of its last move, and is written
 /// only if the account has had a move; the fourth adds the index of emails; the fifth is written
-/// only for an account that was migrated or has stored UIDLs.
+/// only for an account that was migrated or has stored UIDLs, and the sixth for one that has
+/// ever kept mail.
 #[derive(Serialize, Deserialize)]
 enum StoredAccount<T, I> {
     V1(T),
@@ -104,6 +107,7 @@ enum StoredAccount<T, I> {
     V3(T, Skips, AccountMoveRecord),
     V4(T, Skips, Option<AccountMoveRecord>, I),
     V5(T, Skips, Option<AccountMoveRecord>, Option<I>, AccountAdoption),
+    V6(T, Skips, Option<AccountMoveRecord>, Option<I>, AccountAdoption, AccountRetention),
 }
 
 impl AccountRecord {
@@ -111,6 +115,9 @@ impl AccountRecord {
         type Stored<'a> = StoredAccount<&'a AccountRecord, &'a EmailIndex>;
         let (skips, last_move) = (self.skips, self.last_move);
         encode(&match (&self.emails, last_move) {
+            (emails, _) if self.kept.is_used() => {
+                Stored::V6(self, skips, last_move, emails.as_ref(), self.adoption, self.kept)
+            }
             (emails, _) if self.adoption != AccountAdoption::default() => {
                 Stored::V5(self, skips, last_move, emails.as_ref(), self.adoption)
             }
@@ -134,7 +141,15 @@ impl AccountRecord {
             StoredAccount::V5(record, skips, last_move, emails, adoption) => {
                 AccountRecord { skips, last_move, emails, adoption, ..record }
             }
+            StoredAccount::V6(record, skips, last_move, emails, adoption, kept) => {
+                AccountRecord { skips, last_move, emails, adoption, kept, ..record }
+            }
         })
+    }
+
+    /// Storage that counts against the quota.
+    pub(crate) fn charged_bytes(&self) -> u64 {
+        self.storage_bytes.saturating_add(self.kept.retention.excess_bytes)
     }
 
     /// True if the account exists on this shard.
@@ -256,6 +271,8 @@ pub(crate) struct AccountRecord {
     pub emails: Option<EmailIndex>,
     #[serde(skip)]
     pub adoption: AccountAdoption,
+    #[serde(skip)]
+    pub kept: AccountRetention,
 }
 
 impl AccountRecord {
@@ -287,6 +304,10 @@ impl AccountRecord {
                     emails.next_message = self.next_message;
                 }
             }
+            if self.kept.is_used() {
+                let uid = u64::from(self.kept.last_uid) + times * u64::from(SKIPPED_UIDS);
+                self.kept.last_uid = u32::try_from(uid).unwrap_or(u32::MAX);
+            }
             let validity = u64::from(self.last_uid_validity) + times * SKIPPED_UID_VALIDITIES;
             self.last_uid_validity = u32::try_from(validity).unwrap_or(u32::MAX);
             self.skips = skips;
@@ -313,6 +334,7 @@ impl Default for AccountRecord {
             last_move: None,
             emails: None,
             adoption: AccountAdoption::default(),
+            kept: AccountRetention::default(),
         }
     }
 }
@@ -339,6 +361,25 @@ pub(crate) struct MailboxRecord {
 }
 
 impl MailboxRecord {
+    /// Returns the record of a mailbox that has never had a message.
+    pub(crate) fn empty(uid_validity: UidValidity) -> MailboxRecord {
+        MailboxRecord {
+            uid_validity,
+            uid_next: 1,
+            highest_modseq: ModSeq::ZERO,
+            history_floor: ModSeq::ZERO,
+            history_records: 0,
+            messages: 0,
+            unseen: 0,
+            deleted: 0,
+            size_bytes: 0,
+            special_use: None,
+            keywords: 0,
+            skips: Skips::default(),
+            adoption: None,
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         encode(&WithSkips::new(self, self.skips, self.adoption))
     }
@@ -564,6 +605,7 @@ mod tests {
             let _ = (AnnotationRecord::decode(&bytes), AnnotationUsage::decode(&bytes), AclUsage::decode(&bytes));
             let _ = (ThreadRecord::decode(&bytes), RemovedEmails::decode(&bytes), DeletedMailboxes::decode(&bytes));
             let _ = (UidlRecord::decode(&bytes), OriginRecord::decode(&bytes));
+            let _ = (FormerName::decode(&bytes), PurgeNote::decode(&bytes), RemovalRecord::decode(&bytes));
             let _ = (SlotRecord::decode(&bytes), SlotRecordsGuard::decode(&bytes), MaildropLockRecord::decode(&bytes));
         }
     }

@@ -6,7 +6,7 @@ use mailrook_kv::{KeySpace, ReadView, WorkEstimate};
 use mailrook_types::{AccountId, MailboxId, MailboxName, OperationId, UidSet};
 
 use crate::{
-    AccountCommand, AccountOperation, AdoptionChange, ShardCommand,
+    AccountCommand, AccountOperation, AdoptionChange, RetentionOperation, ShardCommand,
     key::{self, account_table},
     limits::{MESSAGES_PER_COMMAND_MAX, PURGED_MESSAGES_PER_TICK},
     mailbox_names,
@@ -90,6 +90,9 @@ impl Estimator<'_> {
             }
             Op::IndexEmails(emails) => ("indexing", emails.len() as u64),
             Op::Contacts(operation) => ("ContactCard/set", operation.writes.len() as u64),
+            Op::Retention(
+                RetentionOperation::Restore { messages, .. } | RetentionOperation::End(messages),
+            ) => ("kept mail", messages.len() as u64),
             Op::Adopt(operation) => ("import", self.adopted(&operation.change)),
             // The messages are purged later.
             Op::DeleteMailbox(_) | Op::DestroyMailbox { .. } => ("DELETE", 1),
@@ -100,6 +103,7 @@ impl Estimator<'_> {
             | Op::Annotate { .. }
             | Op::RestoreNumbers { .. }
             | Op::SetSpecialUse { .. }
+            | Op::Retention(_)
             | Op::Sieve(_) => ("settings", 1),
         }
     }

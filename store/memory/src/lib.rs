@@ -225,10 +225,12 @@ impl MemoryCluster {
 
     /// Creates the account on its shard, as the real client does when an account is first used.
     pub fn create_account(&self, record: &AccountRecord) -> Result<(), StoreError> {
-        let change = AccountAdminOperation::Create {
-            mailboxes: mailrook_store_api::default_mailboxes(),
-            quota: self.quota_of(record)?,
-        };
+        let policy = mailrook_retention::RetentionPolicy::read(self, record).now_or_never();
+        let change = AccountAdminOperation::create(
+            mailrook_store_api::default_mailboxes(),
+            self.quota_of(record)?,
+            policy.expect("in-memory queries never wait")?.retention(&Default::default()),
+        );
         self.change_whole(record.id, change)
     }
 

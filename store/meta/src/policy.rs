@@ -37,7 +37,7 @@ impl PolicyKind {
     pub const ACCOUNT_SHARE: PolicyKind = PolicyKind(5);
     /// Default quota of accounts.
     pub const DEFAULT_QUOTA: PolicyKind = PolicyKind(6);
-    /// Age at which mail in Trash and Junk is expunged.
+    /// Ages at which mail is expunged, and at which kept mail ends.
     pub const AUTOEXPUNGE: PolicyKind = PolicyKind(7);
     /// Limits on outbound mail.
     pub const SENDING_LIMITS: PolicyKind = PolicyKind(8);
@@ -85,6 +85,8 @@ impl PolicyKind {
     pub const FORMER_ADDRESS: PolicyKind = PolicyKind(36);
     /// Rights of the lesser roles that have set a password of an account. Since feature level 16.
     pub const PASSWORD_SETTERS: PolicyKind = PolicyKind(41);
+    /// Legal hold on an account or a domain. Since feature level 16.
+    pub const LEGAL_HOLD: PolicyKind = PolicyKind(42);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.

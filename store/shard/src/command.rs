@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AccountMoveCommand, AccountMoveStep, AclGrantee, AdoptionChange, AdoptionOperation,
     ContactsOperation, DeliverCommand, DeliveryAckConfirmation, DeliveryJobAction, EmailUpdate,
-    MailboxesUpdate, MaildropLockCommand, MaildropLockHolder, QueueCommand, SharedTableCommand,
-    SieveActions, SieveOperation, SlotMoveCommand,
+    MailboxesUpdate, MaildropLockCommand, MaildropLockHolder, QueueCommand, Retention,
+    RetentionOperation, SharedTableCommand, SieveActions, SieveOperation, SlotMoveCommand,
 };
 
 /// Command in the log of a shard.
@@ -144,6 +144,9 @@ impl ShardCommand {
                 }
                 AccountOperation::Sieve(operation) => operation.change.frees_space(),
                 AccountOperation::Contacts(operation) => operation.frees_space(),
+                AccountOperation::Retention(operation) => {
+                    !matches!(operation, RetentionOperation::Restore { .. })
+                }
                 // A fence is small, and an account that cannot lose it receives no mail.
                 AccountOperation::Adopt(operation) => matches!(
                     operation.change,
@@ -416,6 +419,10 @@ pub enum AccountOperation {
     /// [`AccountOperationReply::Contacts`](crate::AccountOperationReply::Contacts). Since
     /// [`Feature::Contacts`](mailrook_types::Feature::Contacts).
     Contacts(ContactsOperation),
+    /// Changes kept mail, or whether mail is kept. Answered by
+    /// [`AccountOperationReply::Retention`](crate::AccountOperationReply::Retention). Since
+    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    Retention(RetentionOperation),
 }
 
 /// UIDVALIDITY, HIGHESTMODSEQ or UIDNEXT of a mailbox that is being restored.
@@ -504,6 +511,7 @@ impl AccountOperation {
             | AccountOperation::Sieve(_)
             | AccountOperation::Adopt(_)
             | AccountOperation::Contacts(_)
+            | AccountOperation::Retention(_)
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_) => false,
         }
@@ -527,6 +535,31 @@ pub enum AccountAdminOperation {
     Delete,
     /// Sets the storage limits. Existing mail stays.
     SetQuota(QuotaLimit),
+    /// Like [`AccountAdminOperation::Create`], for an account that keeps mail from the start. Since
+    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    CreateWithRetention {
+        /// Mailboxes to create. INBOX need not be listed.
+        mailboxes: Vec<NewMailbox>,
+        /// Storage limits.
+        quota: QuotaLimit,
+        /// Treatment of expunged mail.
+        retention: Retention,
+    },
+}
+
+impl AccountAdminOperation {
+    /// Returns the operation that creates an account, in the older variant if that suffices.
+    pub fn create(mailboxes: Vec<NewMailbox>, quota: QuotaLimit, retention: Retention) -> Self {
+        match retention == Retention::default() {
+            true => AccountAdminOperation::Create { mailboxes, quota },
+            false => AccountAdminOperation::CreateWithRetention { mailboxes, quota, retention },
+        }
+    }
+
+    /// True if the operation creates the account.
+    pub fn creates(&self) -> bool {
+        matches!(self, Self::Create { .. } | Self::CreateWithRetention { .. })
+    }
 }
 
 /// Storage limits of an account (RFC 9208). `None` means unlimited.
@@ -568,6 +601,15 @@ pub enum MailboxRef {
     Id(MailboxId),
     /// Mailbox identified by its name.
     Name(MailboxName),
+    /// The kept mail, as the target of [`AccountOperation::RestoreMessages`]. The messages count as
+    /// deleted now, and from a folder that was private. Since
+    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    Kept {
+        /// Name of that folder.
+        folder: MailboxName,
+        /// True for the kind [`KeptKind::Draft`](crate::KeptKind::Draft).
+        is_draft: bool,
+    },
 }
 
 impl MailboxRef {

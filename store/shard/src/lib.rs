@@ -26,6 +26,7 @@ mod queue;
 mod queue_encoding;
 mod reply;
 mod required_feature;
+mod retention;
 mod shared_table;
 mod sieve;
 mod sieve_actions;
@@ -48,7 +49,8 @@ pub use adoption::{
 pub use calls::{
     AccountMoveStepCall, AccountOperationCall, AdoptionChangeCall, QueueCommandCall,
     QueueQueryCall, ShardCommandCall, ShardQueryCall, account_move_step, account_operation,
-    adoption_change, adoption_query, queue_command, queue_query, shard_command, shard_query,
+    adoption_change, adoption_query, queue_command, queue_query, retention_call, shard_command,
+    shard_query,
 };
 pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
@@ -94,6 +96,10 @@ pub use queue::{
 pub use reply::{
     AccountOperationReply, AppendResult, CommandRefusal, CopyResult, ExpungeResult, ShardReply,
     StoreFlagsResult,
+};
+pub use retention::{
+    FormerFolder, KEPT_MAILBOX_ID, KeptKind, KeptMessage, Retention, RetentionAnswer,
+    RetentionOperation, RetentionQuery, RetentionState,
 };
 pub use shared_table::{
     MovedTableEntry, SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply,

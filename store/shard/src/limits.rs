@@ -316,6 +316,9 @@ pub const PURGED_MESSAGES_PER_COMMAND: u32 = 64;
 /// 1,000,000 messages are gone after 500 ticks.
 pub const PURGED_MESSAGES_PER_TICK: u32 = 2_000;
 
+/// Maximum number of messages in one operation on kept mail, which then takes about as long as a tick.
+pub const KEPT_MESSAGES_MAX: usize = 1_000;
+
 /// Converts a duration to milliseconds of log time.
 pub const fn millis(span: Duration) -> i64 {
     span.as_millis() as i64

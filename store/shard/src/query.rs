@@ -13,7 +13,8 @@ use crate::{
     AccountMoveProgress, AclEntry, AclGrantee, AdoptionAnswer, AdoptionQuery, BodyChunk,
     ContactsPage, ContactsQuery, DeduplicationKey, EmailChanges, EmailRecord, MailboxListChanges,
     MailboxRef, MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery,
-    QuotaLimit, ScriptSelection, SharedTableId, SieveSnapshot, TablePage,
+    QuotaLimit, RetentionAnswer, RetentionQuery, ScriptSelection, SharedTableId, SieveSnapshot,
+    TablePage,
 };
 
 /// Query about an account, the tables or the mail queue.
@@ -380,6 +381,14 @@ pub enum ShardQuery {
         /// Deduplication key of the delivery.
         key: DeduplicationKey,
     },
+    /// Query about kept mail. Answered by [`ShardAnswer::Retention`]. Since
+    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    Retention {
+        /// Account to query.
+        account: AccountId,
+        /// The query.
+        query: RetentionQuery,
+    },
 }
 
 /// Answer to a [`ShardQuery`].
@@ -493,6 +502,8 @@ pub enum ShardAnswer {
     },
     /// True if the delivery's key is stored.
     HasDelivery(bool),
+    /// Answer about kept mail.
+    Retention(RetentionAnswer),
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).
@@ -651,7 +662,7 @@ pub struct MessageDetail {
 pub struct QuotaUsage {
     /// Storage limits.
     pub limit: QuotaLimit,
-    /// Total size of all messages. Each copy counts.
+    /// Total size of all messages, and of the excess of held mail. Each copy counts.
     pub storage_bytes: u64,
     /// Number of all messages.
     pub messages: u64,

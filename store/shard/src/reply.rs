@@ -78,6 +78,8 @@ pub enum AccountOperationReply {
     Adopted(AdoptionReply),
     /// Outcome of changes of contact cards; `None` if the account was not in the required state.
     Contacts(Option<ContactsChanged>),
+    /// Number of messages, marks or settings that an operation on kept mail has changed.
+    Retention(u64),
 }
 
 /// Location of appended messages (APPENDUID, RFC 4315).

@@ -8,8 +8,9 @@ use mailrook_types::{Feature, FeatureDisabled, SpecialUse};
 
 use crate::{
     AccountAdminOperation, AccountMoveStep, AccountOperation, AdoptionChange, AdoptionQuery,
-    CardWrite, CommandRefusal, ContactsQuery, DeliveryJobAction, MaildropLockAction, QueueCommand,
-    QueueQuery, ShardCommand, ShardQuery, SharedTableOp, SieveChange, SlotMoveStep,
+    CardWrite, CommandRefusal, ContactsQuery, DeliveryJobAction, MailboxRef, MaildropLockAction,
+    QueueCommand, QueueQuery, ReplacementMessage, ShardCommand, ShardQuery, SharedTableOp,
+    SieveChange, SlotMoveStep,
 };
 
 impl ShardCommand {
@@ -57,6 +58,12 @@ impl AccountOperation {
             Self::SetAcl { .. } => Feature::Sharing,
             Self::Replace { .. } => Feature::Replace,
             Self::Annotate { .. } => Feature::Annotations,
+            Self::RestoreMessages { messages: ReplacementMessage::Carried(batch), .. }
+                if matches!(batch.mailbox, MailboxRef::Kept { .. }) =>
+            {
+                Feature::KeptMail
+            }
+            Self::Retention(..) => Feature::KeptMail,
             Self::RestoreMessages { .. } | Self::RestoreNumbers { .. } => Feature::RestoredUids,
             Self::UpdateEmails(..) | Self::IndexEmails(..) | Self::DestroyMailbox { .. } => {
                 Feature::Emails
@@ -156,6 +163,7 @@ impl ShardQuery {
             Self::TableRange { .. } => Feature::TableRanges,
             Self::BodyRange { .. } => Feature::BodyRanges,
             Self::HasDelivery { .. } => Feature::DeliveryLookup,
+            Self::Retention { .. } => Feature::KeptMail,
         }
     }
 }
@@ -177,6 +185,7 @@ impl AccountAdminOperation {
     fn required_feature(&self) -> Feature {
         match self {
             Self::Create { .. } | Self::Delete | Self::SetQuota(..) => Feature::Base,
+            Self::CreateWithRetention { .. } => Feature::KeptMail,
         }
     }
 }

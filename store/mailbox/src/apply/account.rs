@@ -6,6 +6,7 @@ use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{
     AccountAdminOperation, AccountOperationReply, CommandRefusal, NewMailbox, QuotaLimit, emails,
+    kept,
     limits::{MAILBOXES_MAX, SUBSCRIPTIONS_MAX},
     mailbox_edit::MailboxEdit,
     mailbox_names, purge,
@@ -19,8 +20,12 @@ pub(crate) fn apply(
     change: &AccountAdminOperation,
 ) -> HandlerResult<AccountOperationReply> {
     match change {
-        AccountAdminOperation::Create { .. } if account.record.status == AccountStatus::Live => {}
+        _ if change.creates() && account.record.is_live() => {}
         AccountAdminOperation::Create { mailboxes, quota } => create(account, mailboxes, *quota)?,
+        AccountAdminOperation::CreateWithRetention { mailboxes, quota, retention } => {
+            create(account, mailboxes, *quota)?;
+            super::retention::set(account, *retention);
+        }
         AccountAdminOperation::Delete => delete(account)?,
         AccountAdminOperation::SetQuota(limit) => account.record.limit = *limit,
     }
@@ -83,6 +88,7 @@ fn plan_mailboxes(mailboxes: &[NewMailbox]) -> HandlerResult<Vec<NewMailbox>> {
 /// Deletes the mailboxes. The account's own record stays as a tombstone.
 fn delete(account: &mut AccountEdit<'_>) -> HandlerResult<()> {
     emails::delete_history(account)?;
+    kept::delete_all(account)?;
     for (name, id) in mailbox_names::all(account.view.as_read_view(), account.id)? {
         let mailbox = MailboxEdit::open(account, id)?;
         mailbox_names::delete(account, &name, mailbox)?;

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, ops::ControlFlow};
 
 use mailrook_kv::{KeySpace, KvError, prefix_end};
-use mailrook_types::{AccountId, MailboxId, UploadId};
+use mailrook_types::{AccountId, UploadId};
 
 use crate::{
     AccountMoveCommand, AccountMoveReply, AccountMoveStage, AccountMoveStep, BodySource,
@@ -15,11 +15,12 @@ use crate::{
     key::{self, ExpiringEntry, account_table, detail_table},
     limits::{MOVE_DELETED_KEYS_MAX, MOVED_BYTES_MAX, MOVED_CHUNKS_MAX},
     message::content_digest,
+    purge::mailboxes_to_purge,
     record::{
         AccountRecord, DeduplicationRecord, MaildropLockRecord, MessageRecord, PRESENT,
         ReplyCacheRecord,
     },
-    scan::{self, scan, scan_prefix},
+    scan::{self, scan_prefix},
     transaction::{AccountEdit, HandlerResult, ShardTransaction},
 };
 
@@ -192,33 +193,6 @@ fn resume_service(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
     }
     account.notify_watchers();
     Ok(())
-}
-
-/// Lists the mailboxes that have messages or records to purge.
-fn mailboxes_to_purge(account: &AccountEdit<'_>) -> Result<Vec<MailboxId>, KvError> {
-    let mut found = Vec::new();
-    for part in [account_table::PURGE, account_table::DELETED_MAILBOX] {
-        let prefix = key::account_table_prefix(account.id, part);
-        let end = prefix_end(&prefix);
-        let mut start = prefix.clone();
-        // Seek from mailbox to mailbox, as each may have many records.
-        loop {
-            let mut next = None;
-            scan(account.view.as_read_view(), KeySpace::Index, &start, &end, |key, _| {
-                next = key.get(prefix.len()..).and_then(<[u8]>::first_chunk).copied();
-                Ok(ControlFlow::Break(()))
-            })?;
-            let Some(next) = next else {
-                break;
-            };
-            let mailbox = MailboxId(u64::from_be_bytes(next));
-            found.push(mailbox);
-            start = prefix_end(&key::mailbox_entry(account.id, part, mailbox));
-        }
-    }
-    found.sort_unstable();
-    found.dedup();
-    Ok(found)
 }
 
 /// Returns the expiry queue entry of a key-value pair, if it has one, and its time.

@@ -4,8 +4,8 @@ use mailrook_kv::SpaceChange;
 use mailrook_types::{UidSet, UploadId};
 
 use crate::{
-    AccountOperationReply, AppendBatch, AppendResult, BodySource, CommandRefusal, NewMessageBody,
-    QuotaLimit, body, body_repair,
+    AccountOperationReply, AppendBatch, AppendResult, BodySource, CommandRefusal, MailboxRef,
+    NewMessageBody, QuotaLimit, body, body_repair,
     limits::APPEND_CHUNKS_MAX,
     mailbox_names, message,
     record::IndexRecord,
@@ -62,6 +62,9 @@ fn add_messages(
     wanted: &UidSet,
 ) -> HandlerResult<AccountOperationReply> {
     body_repair::repair_if_requested(account.view, account.now, append)?;
+    if let MailboxRef::Kept { folder, is_draft } = &append.mailbox {
+        return super::retention::add(account, &append.messages, (folder, *is_draft));
+    }
     let mut mailbox = mailbox_names::open_mailbox(account, &append.mailbox)?;
     let count = append.messages.len() as u64;
     mailbox.make_room(count)?;
@@ -169,7 +172,7 @@ pub(crate) fn require_quota_within(
     let over = |limit: Option<u64>, used: u64, more: u64| {
         more > 0 && limit.is_some_and(|limit| used.saturating_add(more) > limit)
     };
-    if over(limit.storage_bytes, record.storage_bytes, bytes)
+    if over(limit.storage_bytes, record.charged_bytes(), bytes)
         || over(limit.messages, record.messages, messages)
     {
         return Err(CommandRefusal::OverQuota.into());

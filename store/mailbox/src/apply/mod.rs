@@ -22,6 +22,7 @@ mod reclaim_keywords;
 mod rename_mailbox;
 mod replace;
 mod restore;
+mod retention;
 pub(crate) mod rewind_time;
 mod set_access;
 mod set_special_use;
@@ -178,9 +179,8 @@ fn account_command(
 ) -> Result<Result<AccountOperationReply, CommandRefusal>, KvError> {
     let may_be_new = matches!(
         &command.operation,
-        AccountOperation::Account(
-            AccountAdminOperation::Create { .. } | AccountAdminOperation::Delete
-        )
+        AccountOperation::Account(change)
+            if change.creates() || *change == AccountAdminOperation::Delete
     );
     let mut account = if may_be_new {
         tx.account_or_new(command.account)?
@@ -199,11 +199,8 @@ fn account_command(
         return Ok(Err(CommandRefusal::AccountNotHere));
     }
     match (account.record.status, &command.operation) {
-        (AccountStatus::Live, _)
-        | (
-            AccountStatus::Absent,
-            AccountOperation::Account(AccountAdminOperation::Create { .. }),
-        ) => {}
+        (AccountStatus::Live, _) => {}
+        (AccountStatus::Absent, AccountOperation::Account(change)) if change.creates() => {}
         (standing, AccountOperation::Account(AccountAdminOperation::Delete)) => {
             // The account is removed either way. The tombstone refuses a creation that arrives
             // later.
@@ -326,6 +323,7 @@ fn execute_operation(
         AccountOperation::ReclaimKeywords => reclaim_keywords::apply(account),
         AccountOperation::Sieve(operation) => sieve::apply(account, operation),
         AccountOperation::Contacts(operation) => contacts::apply(account, operation),
+        AccountOperation::Retention(operation) => retention::apply(account, operation),
         AccountOperation::IndexEmails(emails) => index_emails::apply(account, emails),
     }
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{AccountId, MailboxId, StoreClientId};
 
-use super::{InvariantCheck, contacts, emails, mailbox, sieve};
+use super::{InvariantCheck, contacts, emails, kept, mailbox, sieve};
 use crate::{
-    SERVER_MAILBOX_ID, access,
+    KEPT_MAILBOX_ID, SERVER_MAILBOX_ID, access,
     account_move_record::AccountMoveRecord,
     annotation,
     digest_check::{detail_mismatches, digest_mismatch},
@@ -55,6 +55,7 @@ pub(super) fn check(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(),
     for mailbox in &known {
         mailbox::check(check, id, *mailbox, live.contains(mailbox), &record, &mut totals)?;
     }
+    kept::check(check, id, &record, &mut totals)?;
     let usage = (record.messages, record.storage_bytes);
     let sums = (totals.messages, totals.size_bytes);
     check.expect(usage == sums, || {
@@ -164,17 +165,21 @@ fn known_mailboxes(
         account_table::ANNOTATION,
         account_table::UIDL,
         account_table::ORIGIN,
+        account_table::PURGE_NOTE,
+        account_table::FORMER_NAME,
+        account_table::REMOVED_BODY,
     ] {
         let prefix = key::account_table_prefix(id, table);
         for (key, _) in all_key_values(check.view, KeySpace::Index, &prefix)? {
             let mailbox = key.get(prefix.len()..).and_then(<[u8]>::first_chunk);
             let mailbox =
                 MailboxId(u64::from_be_bytes(*mailbox.ok_or(Damage("a key is truncated"))?));
-            // Server annotations belong to no mailbox.
-            if mailbox != SERVER_MAILBOX_ID
-                && known.insert(mailbox)
-                && table != account_table::DELETED_MAILBOX
-            {
+            // Server annotations belong to no mailbox, and the kept mail has its own check.
+            let is_deleted = table == account_table::DELETED_MAILBOX;
+            if mailbox == SERVER_MAILBOX_ID || mailbox == KEPT_MAILBOX_ID && !is_deleted {
+                continue;
+            }
+            if known.insert(mailbox) && !is_deleted {
                 check.report_violation(|| {
                     format!("{id} {mailbox} does not exist but has records in table {table:#x}")
                 });

@@ -6,6 +6,7 @@
 mod account;
 mod contacts;
 mod emails;
+mod kept;
 mod mailbox;
 mod parts;
 mod queue;

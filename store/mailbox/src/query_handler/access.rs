@@ -26,6 +26,7 @@ pub(super) fn list(
         MailboxRef::Name(name) => {
             mailbox_names::find(view, account, name)?.ok_or(QueryFailure::Mailbox)?
         }
+        MailboxRef::Kept { .. } => return Err(QueryFailure::Mailbox),
     };
     require_mailbox(view, account, id)?;
     Ok(access::list(view, account, id)?)

@@ -92,6 +92,7 @@ pub(super) fn status(
         MailboxRef::Name(name) => {
             mailbox_names::find(view, account, name)?.ok_or(QueryFailure::Mailbox)?
         }
+        MailboxRef::Kept { .. } => return Err(QueryFailure::Mailbox),
     };
     let (source, mut record) = open_mailbox(view, account, id)?;
     record.apply_skips(shard_skips(view)?);

@@ -271,7 +271,7 @@ fn entry(uid: Uid, stored: IndexRecord, keywords: &[Keyword]) -> Result<MessageI
 }
 
 /// Calls `visit` for the first `limit` messages of a selection, until `visit` breaks.
-fn for_each_message(
+pub(super) fn for_each_message(
     source: &MailboxReader<'_>,
     selection: &[(u32, UidBitmap)],
     limit: u32,

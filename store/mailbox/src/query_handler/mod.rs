@@ -12,19 +12,20 @@ mod mailboxes;
 mod messages;
 mod no_op;
 mod queue;
+mod retention;
 mod slots;
 mod table_range;
 mod tables;
 mod versions;
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
-use mailrook_types::{AccountId, MailboxId};
+use mailrook_types::{AccountId, MailboxId, UidValidity};
 
 pub(crate) use self::mailboxes::status_from_record;
 pub use self::no_op::NoOpCheck;
 pub use self::versions::{answered_version, mailbox_version};
 use crate::{
-    AclGrantee, QuotaUsage, ShardAnswer, ShardQuery, body,
+    AclGrantee, KEPT_MAILBOX_ID, QuotaUsage, ShardAnswer, ShardQuery, body,
     key::{self, account_table},
     mailbox_reader::MailboxReader,
     record::{AccountRecord, EmailIndex, MailboxRecord, ShardRecord, Skips},
@@ -88,11 +89,11 @@ fn try_execute_query(
             ShardAnswer::Status(mailboxes::status(view, *account, mailbox)?)
         }
         ShardQuery::Uids { account, mailbox } => {
-            let (source, record) = require_mailbox(view, *account, *mailbox)?;
+            let (source, record) = require_mailbox_or_kept(view, *account, *mailbox)?;
             ShardAnswer::Uids(messages::uids(&source, &record)?)
         }
         ShardQuery::Index { account, mailbox, uids, limit } => {
-            let (source, record) = require_mailbox(view, *account, *mailbox)?;
+            let (source, record) = require_mailbox_or_kept(view, *account, *mailbox)?;
             ShardAnswer::Index(messages::index(&source, &record, uids, *limit)?)
         }
         ShardQuery::Changes { account, mailbox, since, uids, after, limit } => {
@@ -103,11 +104,11 @@ fn try_execute_query(
             ShardAnswer::Changes(changes)
         }
         ShardQuery::Details { account, mailbox, uids, limit } => {
-            let (source, _) = require_mailbox(view, *account, *mailbox)?;
+            let (source, _) = require_mailbox_or_kept(view, *account, *mailbox)?;
             ShardAnswer::Details(messages::details(&source, uids, *limit)?)
         }
         ShardQuery::Signatures { account, mailbox, uids, limit } => {
-            let (source, _) = require_mailbox(view, *account, *mailbox)?;
+            let (source, _) = require_mailbox_or_kept(view, *account, *mailbox)?;
             ShardAnswer::Signatures(messages::signatures(&source, uids, *limit)?)
         }
         ShardQuery::Flags { account, mailbox, uids, limit } => {
@@ -133,7 +134,7 @@ fn try_execute_query(
             let record = require_account(view, *account)?;
             ShardAnswer::Quota(QuotaUsage {
                 limit: record.limit,
-                storage_bytes: record.storage_bytes,
+                storage_bytes: record.charged_bytes(),
                 messages: record.messages,
             })
         }
@@ -232,6 +233,10 @@ fn try_execute_query(
             record.apply_skips(shard_skips(view)?);
             ShardAnswer::Contacts(contacts::answer(view, *account, record.skips, query)?)
         }
+        ShardQuery::Retention { account, query } => {
+            let record = require_account(view, *account)?;
+            ShardAnswer::Retention(retention::answer(view, (*account, &record), query)?)
+        }
         ShardQuery::UnindexedEmails { account } => {
             let mut record = require_account(view, *account)?;
             record.apply_skips(shard_skips(view)?);
@@ -280,6 +285,21 @@ fn require_mailbox(
     // This comes first: remains of an account that has moved away must not be read.
     require_account(view, account)?;
     open_mailbox(view, account, mailbox)
+}
+
+/// Like [`require_mailbox`], but also opens the kept mail, with the counters that reads need.
+fn require_mailbox_or_kept(
+    view: &dyn ReadView,
+    account: AccountId,
+    mailbox: MailboxId,
+) -> Result<(MailboxReader<'_>, MailboxRecord), QueryFailure> {
+    if mailbox != KEPT_MAILBOX_ID {
+        return require_mailbox(view, account, mailbox);
+    }
+    let kept = require_account(view, account)?.kept;
+    let (uid_next, messages) = (kept.last_uid.saturating_add(1), kept.messages);
+    let record = MailboxRecord { uid_next, messages, ..MailboxRecord::empty(UidValidity::MIN) };
+    Ok((MailboxReader { view, account, mailbox }, record))
 }
 
 /// Opens a mailbox. The caller must check the account with [`require_account`].

@@ -7,6 +7,7 @@ pub mod adoption_change;
 pub mod adoption_query;
 pub mod queue_command;
 pub mod queue_query;
+pub mod retention_call;
 pub mod shard_command;
 pub mod shard_query;
 

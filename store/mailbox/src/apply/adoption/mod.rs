@@ -27,6 +27,9 @@ pub(crate) fn require_unfenced(
         | AccountOperation::Contacts(_)
         | AccountOperation::IndexEmails(_)
         | AccountOperation::ReclaimKeywords => true,
+        AccountOperation::Retention(operation) => {
+            !matches!(operation, crate::RetentionOperation::Restore { .. })
+        }
         // Moving the account to another domain revokes the old domain's rights.
         AccountOperation::SetAcl { rights, .. } => rights.is_empty(),
         _ => false,

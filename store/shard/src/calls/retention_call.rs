@@ -1,0 +1,62 @@
+//! Typed call for each [`RetentionOperation`] and [`RetentionQuery`]. Queries return `None` if the
+//! account does not exist.
+
+use mailrook_types::{AccountId, BlobHash, MailboxId, MessageId, UidSet, calls};
+
+use crate::{
+    AccountOperation, AccountOperationReply, KeptMessage, Retention, RetentionAnswer,
+    RetentionOperation, RetentionQuery, RetentionState, ShardAnswer, ShardQuery,
+};
+
+calls! {
+    AccountOperation => AccountOperationReply;
+
+    /// Sets the retention. Returns false if its version has changed.
+    pub fn set(retention: Retention, version: u64) -> bool {
+        AccountOperation::Retention(RetentionOperation::Set { retention, version });
+        AccountOperationReply::Retention(changed) => changed > 0,
+    }
+
+    /// Restores kept messages into a mailbox, and returns their number.
+    pub fn restore(messages: Vec<MessageId>, to: MailboxId) -> u64 {
+        AccountOperation::Retention(RetentionOperation::Restore { messages, to });
+        AccountOperationReply::Retention(restored) => restored,
+    }
+
+    /// Deletes kept messages for good, and returns their number.
+    pub fn end(messages: Vec<MessageId>) -> u64 {
+        AccountOperation::Retention(RetentionOperation::End(messages));
+        AccountOperationReply::Retention(ended) => ended,
+    }
+
+    /// Marks bodies as removed by an administrator, and returns the number of new marks.
+    pub fn mark_removed(bodies: Vec<BlobHash>) -> u64 {
+        AccountOperation::Retention(RetentionOperation::MarkRemoved(bodies));
+        AccountOperationReply::Retention(marked) => marked,
+    }
+}
+
+calls! {
+    ShardQuery => ShardAnswer;
+
+    /// Reads the retention, and the totals of the kept mail.
+    pub fn state(account: AccountId) -> Option<RetentionState> {
+        ShardQuery::Retention { account, query: RetentionQuery::State };
+        ShardAnswer::Retention(RetentionAnswer::State(state)) => Some(state),
+        ShardAnswer::NoSuchAccount => None,
+    }
+
+    /// Reads a page of kept messages, oldest first.
+    pub fn messages(account: AccountId, uids: UidSet, limit: u32) -> Option<Vec<KeptMessage>> {
+        ShardQuery::Retention { account, query: RetentionQuery::Messages { uids, limit } };
+        ShardAnswer::Retention(RetentionAnswer::Messages(page)) => Some(page),
+        ShardAnswer::NoSuchAccount => None,
+    }
+
+    /// Reads a page of the bodies that were marked as removed.
+    pub fn removed(account: AccountId, after: Option<BlobHash>) -> Option<Vec<BlobHash>> {
+        ShardQuery::Retention { account, query: RetentionQuery::Removed { after } };
+        ShardAnswer::Retention(RetentionAnswer::Removed(page)) => Some(page),
+        ShardAnswer::NoSuchAccount => None,
+    }
+}
