@@ -37,10 +37,11 @@ pub use node::{
 };
 pub use node::{
     CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, DiskUsage,
-    ErasureFailures, ExportPosition, FaultInjection, GarbageStatus, GroupImport, ImportError,
-    ImportPosition, ImportStage, ImportedEntry, LogAnchor, Node, NodeEnvironment, NodeOpenError,
-    NodeOptions, NodeStatus, PartIdentity, QuorumRecovery, ReplicaGarbage, ReplicaReport,
-    RestoredPart, StateMachineFactory, SurvivingReplica, import_folder,
+    ErasureFailures, ExportPosition, FaultInjection, FormerTables, GarbageStatus, GroupImport,
+    ImportError, ImportPosition, ImportStage, ImportedEntry, LogAnchor, Node, NodeEnvironment,
+    NodeOpenError, NodeOptions, NodeStatus, Pair, PairState, PartIdentity, QuorumRecovery,
+    ReplicaGarbage, ReplicaReport, RestoredPart, StateMachineFactory, SurvivingReplica,
+    import_folder,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use unfreed_ledger::UnfreedMail;

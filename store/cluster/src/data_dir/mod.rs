@@ -9,9 +9,11 @@
 //! disk-growth     disposable hourly samples of the used space; see `node::disk_growth`
 //! disk-reserve    size of the automatic disk reserve, once it has grown; see `saved_reserve`
 //! unfreed-mail    disposable counts of recently expunged mail; see `unfreed_ledger`
+//! pair            exists while the node is a primary or a standby; see `node::pair`
 //! log/            the log shared by all groups: raft-engine's files
 //! groups/SHARD/   one group's state: `current` names its RocksDB directory, `state-1/` is the first one;
 //!                 see also `recovery_files`
+//! unmerged/       with `merged/`: tables from before a takeover; see `node::former_tables`
 //! words/          disposable word index, which `mailrook-search-index` manages
 //! quarantine/     data that was taken out of use, kept for an administrator; `removed-*` is being deleted
 //! ```
@@ -282,7 +284,8 @@ impl DataDir {
         free.ok_or_else(|| NodeOpenError::Options(format!("{} is full", folder.display())))
     }
 
-    fn sync(&self, folders: &[&str]) -> Result<(), NodeOpenError> {
+    /// Makes the entries of these subdirectories durable.
+    pub(crate) fn sync(&self, folders: &[&str]) -> Result<(), NodeOpenError> {
         for folder in folders {
             let folder = self.root.join(folder);
             sync_dir(&folder).map_err(|source| io_error("syncing", &folder, source))?;
@@ -364,15 +367,15 @@ fn create_layout(
     Ok(())
 }
 
-fn rename(from: &Path, to: &Path) -> Result<(), NodeOpenError> {
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), NodeOpenError> {
     fs::rename(from, to).map_err(|source| io_error("moving", from, source))
 }
 
-fn remove_all(path: &Path) -> Result<(), NodeOpenError> {
+pub(crate) fn remove_all(path: &Path) -> Result<(), NodeOpenError> {
     fs::remove_dir_all(path).map_err(|source| io_error("removing", path, source))
 }
 
-fn make_dir(path: &Path) -> Result<(), NodeOpenError> {
+pub(crate) fn make_dir(path: &Path) -> Result<(), NodeOpenError> {
     fs::create_dir_all(path).map_err(|source| io_error("making", path, source))
 }
 

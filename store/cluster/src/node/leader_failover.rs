@@ -147,6 +147,7 @@ async fn monitor_links(weak: &Weak<NodeInner>, links: &mut Receiver<(NodeId, Lin
                 reach.check(&inner);
                 inner.retry_stalled_elections(&mut stalled);
                 inner.finish_voter_changes();
+                inner.watch_standby();
                 // Enable elections for replicas that have reached their leadership floor.
                 for group in inner.groups() {
                     group.may_lead();
@@ -170,9 +171,11 @@ impl NodeInner {
         if self.peer_contact.is_open() {
             return;
         }
-        let mut others = self.known_nodes.iter();
-        let has_contact = others.any(|other| self.network.link_state(*other) == LinkState::Up);
-        if !has_contact && started.elapsed() < PEER_CONTACT_TIMEOUT {
+        let is_up = |other: &NodeId| self.network.link_state(*other) == LinkState::Up;
+        let partner = self.awaited_partner();
+        let has_contact =
+            partner.as_ref().map_or_else(|| self.known_nodes.iter().any(is_up), is_up);
+        if !has_contact && (partner.is_some() || started.elapsed() < PEER_CONTACT_TIMEOUT) {
             return;
         }
         if !has_contact {
@@ -181,7 +184,14 @@ impl NodeInner {
                  is the only voter"
             );
         }
-        self.peer_contact.open();
+        self.open_peer_contact_gate();
+    }
+
+    /// Lets single-voter groups start.
+    pub(super) fn open_peer_contact_gate(&self) {
+        if !self.peer_contact.open() {
+            return;
+        }
         for group in self.groups() {
             self.runtime.spawn(async move {
                 if let Err(error) = group.lead_if_sole_voter().await {

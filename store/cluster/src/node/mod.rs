@@ -6,6 +6,7 @@ mod disk_growth;
 mod disk_usage;
 mod error;
 mod export;
+mod former_tables;
 mod garbage;
 mod health_monitor;
 mod health_probe;
@@ -14,12 +15,14 @@ mod leader_failover;
 mod leader_reach;
 mod leader_reports;
 mod leadership_fitness;
+mod log_application;
 mod machine_clock;
 mod maintenance;
 mod node_environment;
 mod node_options;
 mod opened_data_dir;
 mod opening;
+mod pair;
 mod quorum_recovery;
 mod replica_repair;
 mod replica_restart;
@@ -57,6 +60,7 @@ pub use damaged_node::DamagedNode;
 pub use disk_usage::DiskUsage;
 pub use error::NodeOpenError;
 pub use export::{CommittedEntries, CommittedEntry, ExportPosition};
+pub use former_tables::FormerTables;
 pub use garbage::{ErasureFailures, GarbageStatus, ReplicaGarbage};
 pub use import::{
     DataDirImport, GroupImport, ImportError, ImportPosition, ImportStage, ImportedEntry,
@@ -66,6 +70,7 @@ pub(crate) use leader_failover::report_lost_leadership;
 pub use machine_clock::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER};
 pub use node_environment::NodeEnvironment;
 pub use node_options::{FaultInjection, NodeOptions};
+pub use pair::{Pair, PairState};
 pub use quorum_recovery::QuorumRecovery;
 pub use replica_repair::{RepairStage, ReplicaRepair};
 pub use replicas::CommitPosition;
@@ -135,6 +140,7 @@ struct NodeInner {
     /// Peers that were known at startup.
     known_nodes: Vec<NodeId>,
     peer_contact: PeerContactGate,
+    pairing: pair::Pairing,
     /// Reason why the node is fenced (barred from serving its data), if it is.
     fence_cause: Mutex<Option<String>>,
     runtime: tokio::runtime::Handle,
@@ -335,6 +341,7 @@ impl Node {
             catch_ups: (inner.groups().iter())
                 .filter_map(|group| group.catch_up_status())
                 .collect(),
+            pair: self.pair_state(),
             groups,
         }
     }

@@ -99,6 +99,8 @@ pub enum FaultInjection {
     CutUnflushed,
     /// Forgets the vote of a dropped replica, so that the node can vote twice in one term.
     ForgetVote,
+    /// Applies entries on a primary before the standby has them, so that a failover loses them.
+    ApplyBeforeStandby,
 }
 
 impl FaultInjection {
@@ -110,6 +112,7 @@ impl FaultInjection {
             "read-without-barrier" => FaultInjection::ReadWithoutBarrier,
             "cut-unflushed" => FaultInjection::CutUnflushed,
             "forget-vote" => FaultInjection::ForgetVote,
+            "apply-before-standby" => FaultInjection::ApplyBeforeStandby,
             _ => return None,
         })
     }

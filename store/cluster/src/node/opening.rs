@@ -18,6 +18,7 @@ use super::{
     machine_clock::MachineClock,
     maintenance,
     opened_data_dir::{OpenedDataDir, open_data_dir},
+    pair::Pairing,
     replica_repair,
     surviving_replicas::stop_if_set_aside,
 };
@@ -123,6 +124,7 @@ async fn start_groups(
     let own = network.node_id();
     let known_nodes: Vec<NodeId> =
         (options.known_nodes.iter().copied()).filter(|other| has_others && *other != own).collect();
+    let pairing = if has_others { Pairing::load(opened.dir.root())? } else { Pairing::default() };
     let log_times = opened.states.iter().map(|(_, state)| state.applied_time_ms());
     let clock = MachineClock::new(opened.wall_clock, log_times.max().unwrap_or(0));
     let positions = opened.states.iter().map(|(shard, state)| (*shard, (&state.applied()).into()));
@@ -158,6 +160,7 @@ async fn start_groups(
         is_witness: options.is_witness,
         leader_backoff_until: tokio::time::Instant::now() + options.leader_backoff,
         peer_contact: PeerContactGate::new(!known_nodes.is_empty()),
+        pairing,
         known_nodes,
         fence_cause: Mutex::default(),
         runtime: tokio::runtime::Handle::current(),

@@ -197,6 +197,9 @@ impl NodeInner {
     ) -> Result<(), GroupError> {
         let _one = self.replica_changes.lock().await;
         self.check_fence()?;
+        if self.dir.has_unmerged_tables() {
+            return Err(refusal("this node's former history is not merged yet".into()));
+        }
         match self.group(shard) {
             Some(group) if group.is_running() => return Ok(()),
             None if !self.damaged.lock().contains_key(&shard) => {}
@@ -305,6 +308,7 @@ impl NodeInner {
             inner.dir.quarantine_group(shard)?;
             let path = inner.dir.group_path(shard);
             GroupStateStore::open(&inner.state_engine, &path, shard, OpenMode::CreateIfMissing)
+                .inspect(|state| inner.dir.seed_catch_up(shard, state))
         });
         let state = opened.await.map_err(|error| refusal(error.to_string()))?;
         let state = state.map_err(|error| refusal(error.to_string()))?;
@@ -349,6 +353,7 @@ impl NodeInner {
                 Arc::new(move || clock.now_ms())
             },
             peer_contact: self.peer_contact.clone(),
+            standby_mode: Arc::clone(&self.pairing.mode),
             fault_injection: self.fault_injection,
         }
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CatchUpStatus, DiskUsage, GarbageStatus, GroupStatus};
+use crate::{CatchUpStatus, DiskUsage, GarbageStatus, GroupStatus, PairState};
 
 /// Status of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,9 @@ pub struct NodeStatus {
     /// Replicas that are catching up.
     #[serde(default)]
     pub catch_ups: Vec<CatchUpStatus>,
+    /// Present if the node is one of a pair with a primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pair: Option<PairState>,
     /// Groups by id, beginning with the meta group.
     pub groups: Vec<GroupStatus>,
 }

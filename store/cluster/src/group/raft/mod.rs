@@ -31,8 +31,11 @@ mod skip_ledger;
 mod snapshot;
 mod snapshot_receiver;
 mod snapshot_sender;
+mod standby_mode;
+mod standby_wait;
 mod state_machine;
 mod state_verification;
+mod sync_clock;
 mod term_check;
 mod term_jump;
 #[cfg(test)]
@@ -48,6 +51,7 @@ pub(crate) use replica_state::StopCause;
 pub use sender_check::{recovery_count, recovery_term};
 pub(crate) use skip_ledger::SkipLedger;
 pub(crate) use snapshot_sender::SnapshotSender;
+pub(crate) use standby_mode::StandbyMode;
 pub(crate) use types::{
     Entry, LogCommand, LogId, StoredMembership, Vote, from_saved_vote, log_position, to_saved_vote,
 };

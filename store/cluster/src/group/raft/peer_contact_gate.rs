@@ -4,6 +4,9 @@
 //! was down. In a group with several voters, the other voters detect this. A group whose only voter
 //! is this node would elect itself and serve immediately, so it first waits a limited time for any
 //! peer to accept this node's handshake. It does not wait for nodes that are down.
+//!
+//! In a pair with a primary, only the partner counts, and there is no time limit: it may have taken
+//! over.
 
 use std::sync::{
     Arc,
@@ -25,8 +28,8 @@ impl PeerContactGate {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Opens the gate permanently.
-    pub(crate) fn open(&self) {
-        self.0.store(true, Ordering::Release);
+    /// Opens the gate permanently. Returns false if it was open already.
+    pub(crate) fn open(&self) -> bool {
+        !self.0.swap(true, Ordering::AcqRel)
     }
 }

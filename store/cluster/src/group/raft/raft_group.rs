@@ -29,8 +29,10 @@ use super::{
     replica_client::ReplicaClientFactory,
     replica_state::{ReplicaState, StopCause},
     snapshot_sender::SnapshotSender,
+    standby_mode::StandbyMode,
     state_machine::GroupStateMachine,
     state_verification::StateVerification,
+    sync_clock::SyncClock,
     term_check::TermCheck,
     types::{LogId, Raft, RaftTypes, log_position},
 };
@@ -112,6 +114,7 @@ pub(crate) struct RaftGroupOptions {
     pub(crate) clock_correction: ClockCorrection,
     pub(crate) wall_clock: WallClock,
     pub(crate) peer_contact: PeerContactGate,
+    pub(crate) standby_mode: Arc<StandbyMode>,
     pub(crate) fault_injection: Option<FaultInjection>,
 }
 
@@ -132,6 +135,7 @@ pub(crate) struct RaftGroup {
     pub(super) receiving: tokio::sync::Mutex<Option<Option<LogId>>>,
     pub(super) catch_up: CatchUpProgress,
     pub(super) leader_commits: LeaderCommits,
+    pub(super) sync_clock: SyncClock,
     pub(super) clients: ReplicaClientFactory,
     /// Tasks that send the state to damaged replicas.
     pub(super) state_senders: parking_lot::Mutex<BTreeMap<NodeId, tokio::task::JoinHandle<()>>>,
@@ -314,6 +318,7 @@ impl RaftGroup {
             replica_state: Arc::clone(&replica_state),
             changes: changes.clone(),
             reserve: Arc::clone(&options.reserve),
+            standby_mode: Arc::clone(&options.standby_mode),
             fault_injection: options.fault_injection,
         };
         let (raft, clients) =
@@ -349,6 +354,7 @@ impl RaftGroup {
             receiving: tokio::sync::Mutex::new(Some(position)),
             catch_up: CatchUpProgress::default(),
             leader_commits: LeaderCommits::default(),
+            sync_clock: SyncClock::default(),
             clients,
             state_senders: parking_lot::Mutex::default(),
             leader_bytes_at_discard: AtomicU64::new(u64::MAX),

@@ -67,6 +67,13 @@ impl ReplicaClientFactory {
         }
         network_error("this replica is stale: it predates a recovery of the group")
     }
+
+    /// Records how far a peer's log is durable, for the [standby wait](super::standby_wait).
+    fn record_append(&self, result: &AppendResult<RaftTypes>) {
+        if let Ok(position) = result {
+            self.replica_state.standby.acknowledge(*position);
+        }
+    }
 }
 
 /// RPC client for one peer replica.
@@ -246,7 +253,9 @@ impl AppendResponses {
             WireAppendResult::StaleSender { recoveries } => {
                 Err(self.factory.stale_replica_error(self.from, recoveries))
             }
-            appended => wire::stream_result_from_wire(appended).map_err(network_error),
+            appended => wire::stream_result_from_wire(appended)
+                .inspect(|result| self.factory.record_append(result))
+                .map_err(network_error),
         }
     }
 }
@@ -262,7 +271,9 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
     ) -> Result<AppendResult<RaftTypes>, RPCError<RaftTypes>> {
         let call = peer_calls::append_entries(self.factory.shard, &request);
         let appended = self.call(call, option.hard_ttl()).await?;
-        wire::append_response_from_wire(appended, &request).map_err(network_error)
+        wire::append_response_from_wire(appended, &request)
+            .inspect(|result| self.factory.record_append(result))
+            .map_err(network_error)
     }
 
     fn stream_append<'s, S>(

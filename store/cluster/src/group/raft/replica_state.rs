@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::{
     sender_check::recovery_count,
+    standby_wait::StandbyProgress,
     types::{LogId, StoredMembership, Vote},
 };
 use crate::GroupError;
@@ -83,6 +84,7 @@ pub(crate) struct ReplicaState {
     /// [`sender_check`](super::sender_check).
     recovery_count: AtomicU64,
     changed: Notify,
+    pub(super) standby: StandbyProgress,
 }
 
 impl ReplicaState {
@@ -93,6 +95,7 @@ impl ReplicaState {
             can_read_locally: AtomicBool::new(false),
             recovery_count: AtomicU64::new(0),
             changed: Notify::new(),
+            standby: StandbyProgress::default(),
         }
     }
 
@@ -118,6 +121,11 @@ impl ReplicaState {
     /// The replica's latest vote, which may not be durable yet.
     pub(super) fn vote(&self) -> Option<Vote> {
         self.inner.lock().vote
+    }
+
+    /// True if this node is the last leader or candidate that this replica knows of.
+    pub(super) fn has_own_vote(&self) -> bool {
+        self.vote().is_some_and(|vote| vote.leader_id.node_id == self.node_id)
     }
 
     /// True if this node created the entry, as leader.

@@ -133,8 +133,8 @@ impl RaftGroup {
     ) -> Result<AppendEntriesRequest<RaftTypes>, EntryStreamError> {
         let request = wire::decode_append(request, rest)?;
         self.replica_state.observe_leader(&request.vote);
-        if let Some(committed) = &request.leader_commit {
-            self.leader_commits.record(committed.index);
+        if let Some(committed) = request.leader_commit {
+            self.record_leader_commit(committed);
         }
         let lengths = request.entries.iter().map(|entry| match &entry.payload {
             EntryPayload::Normal(command) => command.bytes.len(),

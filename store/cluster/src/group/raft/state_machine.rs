@@ -28,6 +28,8 @@ use super::{
     group_log::GroupLog,
     replica_state::ReplicaState,
     snapshot::{FlushedSnapshotBuilder, SnapshotSource, applied_snapshot},
+    standby_mode::StandbyMode,
+    standby_wait::wait_for_standby,
     types::{CommandOutcome, Entry, LogId, RaftTypes, Snapshot, SnapshotMeta, StoredMembership},
 };
 use crate::{
@@ -74,6 +76,7 @@ pub(crate) struct GroupStateMachine {
     pub(super) replica_state: Arc<ReplicaState>,
     pub(super) changes: broadcast::Sender<GroupChange>,
     pub(super) reserve: Arc<DiskReserve>,
+    pub(super) standby_mode: Arc<StandbyMode>,
     pub(super) fault_injection: Option<FaultInjection>,
 }
 
@@ -181,6 +184,10 @@ impl GroupStateMachine {
             return Ok(());
         };
         self.log.wait_durable(&last).await;
+        if self.fault_injection != Some(FaultInjection::ApplyBeforeStandby) {
+            let waited = wait_for_standby(&self.replica_state, &self.standby_mode, last).await;
+            waited.map_err(io::Error::other)?;
+        }
         while !batch.is_empty() {
             self.apply_part(batch, last).await?;
         }

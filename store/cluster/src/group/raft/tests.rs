@@ -99,6 +99,7 @@ impl Copy {
             replica_state: standing,
             changes: broadcast::Sender::new(1),
             reserve: Arc::clone(&self.reserve),
+            standby_mode: Arc::default(),
             fault_injection: None,
         };
         (machine, log)
@@ -151,6 +152,7 @@ async fn leader(path: &Path) -> Arc<RaftGroup> {
         group_count: 1,
         wall_clock: Arc::new(super::wall_clock_ms),
         peer_contact: super::PeerContactGate::new(false),
+        standby_mode: Arc::default(),
         fault_injection: None,
         reserve: Arc::new(DiskReserve::new(space, 0).unwrap()),
         clock_correction: super::ClockCorrection::default(),
