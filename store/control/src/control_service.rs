@@ -23,6 +23,7 @@ use crate::{
     member_list::MemberList,
     member_list_digest::AnnouncedMemberList,
     node_report::NodeReport,
+    pair::follow_primary,
     peer_service::PeerServices,
     recovered_groups::QuorumRecoveredGroups,
     wire::{self, ControlRequest, RemoteError},
@@ -128,6 +129,11 @@ impl ControlService {
                 }
                 Ok(NodeReport::from_node(&node).encode_with_usage())
             }
+            ControlRequest::FollowPrimary => {
+                let followed = follow_primary(&*self.context()?.directory, &node).await;
+                followed.map_err(ControlError::from)?;
+                Ok(wire::encode_message(&()))
+            }
             ControlRequest::Addresses(nodes) => {
                 let book = self.context()?.member_list.address_book();
                 Ok(wire::encode_message(&book.claims(&nodes)))
@@ -196,6 +202,7 @@ impl ControlService {
             | ControlRequest::ReportWithHealth(_)
             | ControlRequest::ReportWithBackoff(_)
             | ControlRequest::ReportWithUsage(_)
+            | ControlRequest::FollowPrimary
             | ControlRequest::Addresses(_)
             | ControlRequest::Digest(..)
             | ControlRequest::ContentDigest(..)

@@ -21,6 +21,7 @@ use std::{
 use mailrook_cluster::{Node, RaftRole};
 use mailrook_meta::{MetaCommand, MetaReply};
 use mailrook_placement::plan;
+use mailrook_recovery_state::FormerPrimary;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::ShardClient;
 use mailrook_supervisor::supervise;
@@ -38,6 +39,7 @@ use crate::{
     member_list_digest::MemberListDigest,
     move_metrics::AccountMoveMetrics,
     node_config::NodeConfig,
+    pair::follow_primary,
     recovered_groups::QuorumRecoveredGroups,
     site_settings::LeaderPreferenceTracker,
 };
@@ -202,7 +204,13 @@ impl RunningController {
         if checked.is_none_or(|checked| checked.elapsed() >= MEMBER_LIST_INTERVAL) {
             self.member_list_checked = Some(Instant::now());
             let refreshed = self.refresh_member_list().await;
-            log_failure("read the member list", refreshed);
+            let is_reachable = log_failure("read the member list", refreshed).is_some();
+            // Nodes of a larger cluster are spared the read.
+            let may_be_paired = self.context.member_list.store_members().len() <= 2;
+            if is_reachable && (may_be_paired || node.pair_state().is_some()) {
+                let followed = follow_primary(&*self.context.directory, node).await;
+                log_failure("follow the primary's setting", followed);
+            }
         }
     }
 
@@ -253,7 +261,16 @@ impl RunningController {
         };
         let mut input = cluster.to_planner_view(absent);
         self.repair_timers.mark_overdue(&mut input);
-        let steps = plan(&self.leader_preference.apply(input));
+        // A former primary takes no replica until its history is merged.
+        if let Some(former) = FormerPrimary::read(&*context.settings).await?
+            && let Some(unmerged) = input.nodes.iter_mut().find(|node| node.id == former.node)
+        {
+            unmerged.unreachable_for_ms.get_or_insert(0);
+        }
+        let mut input = self.leader_preference.apply(input);
+        // Never from an earlier pass, which may predate a failover.
+        input.leader_preference.primary = context.maintain_primary(node, &cluster.nodes).await?;
+        let steps = plan(&input);
         self.replica_steps.start_plan(context, &cluster, steps);
         self.replica_steps.drop_stray_replicas(context, &cluster);
         self.enable_new_shards(&cluster).await?;

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures::future::try_join_all;
+use futures::future::{try_join_all, try_join3};
 use mailrook_meta::{NodeRecord, SETTING_PREFERRED_ZONE, meta_command};
 use mailrook_placement::{LeaderPreference, PlacementInput, fail_back_delay_ms};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 /// Interval at which the controller reloads the settings, at a cost of one read per node.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads the preferred zone, and determines which of `nodes` are witnesses. This takes one read per
-/// node, so `directory` should be [cached](mailrook_store_client::CachedDirectory).
+/// Reads the preferred zone and the primary, and determines which of `nodes` are witnesses. This takes
+/// one read per node, so `directory` should be [cached](mailrook_store_client::CachedDirectory).
 ///
 /// # Errors
 /// Fails if the meta group is unreachable.
@@ -29,9 +29,10 @@ pub async fn fetch_leader_preference(
         (nodes.iter().filter(|node| node.has_store())).map(|node| node.id).collect();
     let marks = try_join_all(stores.iter().map(|id| directory.setting(&witness_setting(*id))));
     let zone = directory.text_setting(SETTING_PREFERRED_ZONE);
-    let (marks, zone) = futures::future::try_join(marks, zone).await?;
+    let (marks, zone, primary) = try_join3(marks, zone, crate::fetch_primary(directory)).await?;
     Ok(LeaderPreference {
         zone,
+        primary,
         witnesses: (stores.into_iter().zip(marks))
             .filter_map(|(id, mark)| mark.map(|_| id))
             .collect(),

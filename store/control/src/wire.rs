@@ -61,6 +61,9 @@ pub(crate) enum ControlRequest {
     /// Like [`ControlRequest::ReportWithBackoff`], followed by the node's disk usage. Requires
     /// [`Feature::PlacementByBytes`](mailrook_types::Feature::PlacementByBytes).
     ReportWithUsage(Option<MemberListDigest>),
+    /// Read the primary's setting now, and save the mode. Requires
+    /// [`Feature::Standby`](mailrook_types::Feature::Standby).
+    FollowPrimary,
 }
 
 /// Wire form of an error inside a reply: its text. The receiver converts it to a typed error.

@@ -58,7 +58,7 @@ impl<'v> ClusterIndex<'v> {
     }
 
     pub(crate) fn replicas_wanted(&self) -> usize {
-        usize::from(self.input.replicas_wanted)
+        self.primary().map_or(usize::from(self.input.replicas_wanted), |_| 2)
     }
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &'v PlacementNode> {
@@ -84,7 +84,8 @@ impl<'v> ClusterIndex<'v> {
         let Some(node) = self.node(id) else {
             return NodeAvailability::Available;
         };
-        let gone = |ms: u64| ms >= self.input.heal_after_ms;
+        // No other node could take over a standby's replicas, and a failover may still need them.
+        let gone = |ms: u64| ms >= self.input.heal_after_ms && self.primary().is_none();
         match node.state {
             NodePlacementState::Removed => NodeAvailability::Removed,
             _ if node.unreachable_for_ms.is_some_and(gone) => NodeAvailability::Lost,

@@ -1,4 +1,4 @@
-//! Preferred zone for leaders, and witnesses.
+//! Preferred zone for leaders, witnesses, and the primary of a pair.
 //!
 //! Leadership is moved into the preferred zone, and balancing never moves it out again, so
 //! transfers converge. The planner never transfers leadership to a witness.
@@ -21,6 +21,8 @@ const FAIL_BACK_DELAY_MAX_MS: u64 = 60_000;
 pub struct LeaderPreference {
     /// Zone whose nodes lead all groups whenever they can.
     pub zone: Option<String>,
+    /// Node of a pair that has every group's only vote. It takes precedence over the zone.
+    pub primary: Option<NodeId>,
     /// Witness nodes, which vote but do not remain leader.
     pub witnesses: BTreeSet<NodeId>,
     /// Nodes that have been healthy for less than [`fail_back_delay_ms`].
@@ -34,6 +36,10 @@ pub fn fail_back_delay_ms(heal_after_ms: u64) -> u64 {
 }
 
 impl ClusterIndex<'_> {
+    pub(crate) fn primary(&self) -> Option<NodeId> {
+        self.input.leader_preference.primary
+    }
+
     pub(crate) fn is_witness(&self, id: NodeId) -> bool {
         self.input.leader_preference.witnesses.contains(&id)
     }

@@ -16,7 +16,7 @@
 //!    replicated: three voters remain three, even if one is lost, until it has been replaced.
 //! 3. A group's replicas are spread over as many zones as possible, no disk is above 80 %, and
 //!    nodes have about the same number of replicas.
-//! 4. Leaders are in the preferred zone, if there is one, and never on a witness.
+//! 4. Leaders are on the primary or in the preferred zone, if there is one, and never on a witness.
 //! 5. Nodes lead about the same number of groups.
 //!
 //! [`plan_slot_move`] distributes the slots of the cluster-wide tables over the shards.

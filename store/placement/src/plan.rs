@@ -129,7 +129,8 @@ fn learner_sync_budget(cluster: &ClusterIndex<'_>) -> LearnerSyncBudget {
     budget
 }
 
-/// Plans the creation of a new group on the node with room and the fewest replicas.
+/// Plans the creation of a new group on the primary, or else on the node with room and the fewest
+/// replicas.
 fn create_group_step(
     cluster: &ClusterIndex<'_>,
     group: &PlacementGroup,
@@ -137,6 +138,7 @@ fn create_group_step(
     planned: &mut CountsByNode,
 ) -> Option<PlacementStep> {
     let fit = cluster.nodes().map(|node| node.id);
+    let fit = fit.filter(|id| cluster.primary().is_none_or(|primary| primary == *id));
     let fit =
         fit.filter(|id| cluster.is_eligible(*id) && cluster.has_replica_capacity(*id, planned));
     let node: NodeId = fit.min_by_key(|id| {

@@ -192,7 +192,10 @@ fn unreachable_node(cluster: &ClusterIndex<'_>, name: &str, has_spare_node: bool
         ),
         false => shortage(
             format!("{name} is unreachable, and no other node can take over its replica"),
-            format!("Bring {name} back, or add a node with `mailrook node token`."),
+            match cluster.primary() {
+                Some(_) => format!("Bring {name} back, or run `mailrook node replace {name}`."),
+                None => format!("Bring {name} back, or add a node with `mailrook node token`."),
+            },
         ),
     }
 }

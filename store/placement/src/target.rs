@@ -255,6 +255,9 @@ fn choose_voters(
     group: &PlacementGroup,
     holders: &[NodeId],
 ) -> Vec<NodeId> {
+    if let Some(primary) = cluster.primary().filter(|id| holders.contains(id)) {
+        return vec![primary];
+    }
     let wanted = voter_count(cluster, group, holders.len());
     let (mut voters, mut others): (Vec<_>, Vec<_>) =
         holders.iter().copied().partition(|id| group.voters.contains(id));

@@ -124,6 +124,46 @@ fn single_voter_becomes_three_at_once() {
     assert!(planned(&view(3, &["1* 2 3"])).is_empty());
 }
 
+fn pair(primary: u64, groups: &[&str]) -> PlacementInput {
+    let mut pair = view(2, groups);
+    pair.leader_preference.primary = Some(NodeId(primary));
+    pair
+}
+
+#[test]
+fn primary_gets_every_vote_and_every_new_shard() {
+    let groups = ["1* + 2", "2* + 1", "1 2*", "1* + 2(filling)", "1*", ""];
+    assert_eq!(planned(&pair(2, &groups)), ["1: vote 2", "3: vote 2", "5: add 2", "6: create 2"],);
+    let mut settled = pair(2, &["2* + 1", "2* + 1"]);
+    settled.leader_preference.zone = Some("rack-1".to_owned());
+    assert!(planned(&settled).is_empty() && under_replicated_groups(&settled).is_empty());
+}
+
+#[test]
+fn switch_over_waits_for_a_fit_node() {
+    let faults: [fn(&mut PlacementInput); 4] = [
+        |view| node(view, 2).unreachable_for_ms = Some(0),
+        |view| node(view, 2).disk_full = true,
+        |view| degrade(view, 2),
+        |view| view.groups[0].stopped_replicas = vec![NodeId(2)],
+    ];
+    for (at, fault) in faults.into_iter().enumerate() {
+        let mut view = pair(2, &["1* + 2"]);
+        fault(&mut view);
+        assert!(planned(&view).is_empty(), "{at}");
+    }
+}
+
+#[test]
+fn absent_standby_keeps_its_replicas_until_it_is_replaced() {
+    let mut away = pair(1, &["1* + 2"]);
+    node(&mut away, 2).unreachable_for_ms = Some(HEAL_AFTER_MS);
+    assert!(planned(&away).is_empty());
+    assert!(under_replicated_groups(&away)[0].advice.contains("node replace mail2"));
+    node(&mut away, 2).state = NodePlacementState::Removed;
+    assert_eq!(planned(&away), ["1: remove 2"]);
+}
+
 #[test]
 fn absent_node_is_replaced_only_after_a_delay() {
     let mut away = view(4, &["1* 2 3"]);

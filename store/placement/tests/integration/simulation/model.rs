@@ -219,6 +219,7 @@ impl Model {
             masked_faults: MaskedFaults::default(),
             leader_preference: LeaderPreference {
                 zone: self.preferred_zone.map(|zone| format!("zone-{zone}")),
+                primary: None,
                 witnesses: self.nodes_that(|node| node.is_witness),
                 recently_returned: self.nodes_that(|node| {
                     self.now_ms - node.up_since_ms < fail_back_delay_ms(HEAL_AFTER_MS)
