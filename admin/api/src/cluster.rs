@@ -1,6 +1,6 @@
 //! Status of a cluster, its nodes and its replicas.
 
-use mailrook_types::{NodeRole, ShardId, link_errors};
+use mailrook_types::{Feature, NodeRole, ShardId, link_errors};
 use serde::{Deserialize, Serialize};
 
 use crate::shards;
@@ -18,6 +18,12 @@ pub struct LocalClusterView {
     /// Present if any node is known to run from an old copy of its data directory.
     #[serde(default)]
     pub old_copies: Option<OldCopyStatus>,
+    /// Name of the other storage node, if this node is a primary or a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partner: Option<String>,
+    /// True while this node, a starting primary, waits for its standby.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_standby: bool,
 }
 
 /// Nodes that are refused because their data directories are old copies, such as VM snapshots.
@@ -139,9 +145,44 @@ pub struct ClusterStatus {
     /// State of automatic rebalancing; `None` if it is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_rebalance: Option<AutoRebalanceStatus>,
+    /// Present if the cluster has a primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pair: Option<PairStatus>,
+}
+
+/// Primary and standby of a cluster with two storage nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PairStatus {
+    /// Name of the primary.
+    pub primary: String,
+    /// Name of the standby; `None` until a replaced one has a successor.
+    pub standby: Option<String>,
+    /// Committed Raft log entries that are not known to be on both nodes.
+    pub lag: u64,
 }
 
 impl ClusterStatus {
+    /// Members with the store role.
+    pub fn stores(&self) -> impl Iterator<Item = &ClusterNodeStatus> {
+        self.nodes.iter().filter(|node| node.state != "removed" && node.front.is_none())
+    }
+
+    /// Returns the reason why the cluster cannot have a primary with `copies` replicas, if any.
+    pub fn pair_obstacle(&self, copies: u8) -> Option<String> {
+        let count = self.stores().count();
+        if let Err(error) = Feature::Standby.require(self.feature_level) {
+            Some(error.to_string())
+        } else if count != 2 {
+            Some(format!("a primary needs exactly two storage nodes, but the cluster has {count}"))
+        } else if copies == 1 {
+            Some("a standby holds the second replica: add --replicas 3".to_owned())
+        } else {
+            let name = &self.stores().find(|node| node.witness)?.name;
+            Some(format!("{name} is a witness, and cannot lead: first remove its cluster.witness"))
+        }
+    }
+
     /// True if each group has at least `count` replicas on reachable nodes.
     pub fn has_replicas(&self, count: u8) -> bool {
         let is_up = |name: &&String| self.nodes.iter().any(|of| of.name == **name && of.reachable);

@@ -1237,6 +1237,9 @@ operations! {
             /// Preferred zone for Raft leaders; an empty string removes the preference.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             preferred_zone: Option<String>,
+            /// Name of the primary among two storage nodes; an empty string ends that mode.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            primary: Option<String>,
             /// Rate limit of automatic rebalancing; 0 turns it off.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             auto_rebalance_bytes_per_second: Option<u64>,
@@ -1260,6 +1263,7 @@ operations! {
                     shards.map(|shards| format!("shards {shards}")),
                     auto_shards.then(|| "shards auto".to_owned()),
                     (preferred_zone.as_ref()).map(|zone| format!("preferred-zone {zone:?}")),
+                    (primary.as_ref()).map(|name| format!("primary {name:?}")),
                     auto_rebalance_bytes_per_second
                         .map(|rate| format!("auto-rebalance {rate} B/s")),
                     upgrade_after_ms.map(|ms| format!("upgrade-after {ms} ms")),
@@ -1938,6 +1942,8 @@ operations! {
         Trace(TraceRequest),
         /// Manages journals, which send copies of mail to an archive.
         Journal(JournalRequest),
+        /// Manages legal holds, which preserve deleted mail.
+        LegalHold(crate::LegalHoldRequest),
         /// Manages the mailbox names in IMAP and Sieve.
         Namespace(NamespaceRequest),
         /// Manages administrators and API tokens.
@@ -1990,6 +1996,8 @@ pub enum AdminReply {
     SettingsOutcome { settings_outcome: Box<crate::SettingsOutcome> },
     /// Journals.
     Journal { journal_reply: Box<JournalReply> },
+    /// Legal holds.
+    LegalHold { legal_hold_reply: Box<crate::LegalHoldReply> },
     /// IMAP namespaces.
     Namespace { namespace_reply: Box<NamespaceReply> },
     /// Messages that were found or removed.

@@ -37,6 +37,7 @@ mod hosting;
 mod journal;
 mod json;
 mod known_fields;
+mod legal_hold;
 mod lifecycle;
 mod lockout;
 mod memory;
@@ -98,7 +99,7 @@ pub use cluster::{
     AUTO_REBALANCE_BYTES_PER_SECOND, AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus,
     ClusterCaStatus, ClusterNodeStatus, ClusterStatus, LinkFault, LocalClusterView,
     LocalReplicaStatus, MissingReplicas, NodeDiskStatus, NodeLatency, NodeLossImpact,
-    OldCopyStatus, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
+    OldCopyStatus, PairStatus, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
     VerificationVerdict, ZoneLossImpact,
 };
 pub use console_session::{
@@ -154,6 +155,7 @@ pub use dkim::*;
 pub use folder_restore::*;
 pub use hosting::*;
 pub use journal::*;
+pub use legal_hold::*;
 pub use lifecycle::*;
 pub use message::*;
 pub use namespace::*;

@@ -133,6 +133,10 @@ pub struct SetArguments {
     /// Zone to keep all shard leaders in when possible; "none" spreads the leaders over all zones
     #[arg(long, value_name = "ZONE|none", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub preferred_zone: Option<String>,
+    /// With two storage nodes: the one that leads, and waits for the other, its standby. Naming the
+    /// standby switches over; "none" ends the mode
+    #[arg(long, value_name = "NODE|none", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub primary: Option<String>,
     /// Move accounts automatically to balance the shards, at an average rate of at most SIZE per
     /// second; "on" means 2MiB
     #[arg(long, value_name = "on|off|SIZE", value_parser = parse_auto_rebalance)]
@@ -279,15 +283,14 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                 ))?;
             }
             let ms = |TimeSpan(time)| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+            let empty_if_none = |name: String| if name == "none" { String::new() } else { name };
             let request = AdminRequest::ClusterSet {
                 copies: arguments.copies,
                 heal_after_ms: arguments.heal_after.map(ms),
                 shards,
                 auto_shards: arguments.shards == Some(ShardCount::Auto),
-                preferred_zone: (arguments.preferred_zone).map(|zone| match zone.as_str() {
-                    "none" => String::new(),
-                    _ => zone,
-                }),
+                preferred_zone: arguments.preferred_zone.map(empty_if_none),
+                primary: arguments.primary.map(empty_if_none),
                 auto_rebalance_bytes_per_second: arguments.auto_rebalance,
                 upgrade_after_ms: arguments.upgrade_after.map(ms),
                 force,

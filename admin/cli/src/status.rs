@@ -8,8 +8,8 @@ use std::{
 use clap::Args;
 use mailrook_admin_api::{
     AdminRequest, BackupStatus, ClusterStatus, Finding, ListenerInfo, LocalClusterView,
-    LocalReplicaStatus, MigrationSummary, NodeLossImpact, PeerNodeStatus, QueueOverview,
-    RaftGroupStatus, ScrubStatus, ServerStatus,
+    LocalReplicaStatus, MigrationSummary, NodeLossImpact, PairStatus, PeerNodeStatus,
+    QueueOverview, RaftGroupStatus, ScrubStatus, ServerStatus,
 };
 use mailrook_config::TimeSpan;
 use mailrook_doctor::{UPGRADE_ADVICE, advice_beyond_status, downgrade_window, problems};
@@ -321,7 +321,15 @@ fn unreached(known: &LocalClusterView) -> [String; 3] {
 /// Describes the cluster as this node sees it.
 fn cluster(cluster: &ClusterStatus) -> Vec<String> {
     let mut parts = vec![node_table(&cluster.nodes, false)];
-    if cluster.copies == 1 {
+    if let Some(PairStatus { primary, standby, lag }) = &cluster.pair {
+        parts.push(match standby {
+            Some(standby) => format!(
+                "Primary: {primary}\nStandby: {standby} (lag in Raft log entries: {lag}). To take \
+                 over, run there: mailrook recover --lost {primary}"
+            ),
+            None => format!("Primary: {primary}\nStandby: none"),
+        });
+    } else if cluster.copies == 1 {
         let reminder =
             "Mail is NOT replicated. Once the nodes have room: mailrook cluster set --replicas 3";
         parts.push(reminder.to_owned());

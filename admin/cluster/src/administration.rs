@@ -13,9 +13,9 @@ use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{ClusterHost, fetch_auto_rebalance, find_node};
 use mailrook_cluster::Node;
 use mailrook_control::{
-    ClusterState, NodeCredentialStore, PeerAdmission, begin_ca_rotation, cluster_trust,
-    compare_replicas, describe_slot_moves, fetch_cluster_state, fetch_credential_statuses,
-    fetch_leader_preference,
+    ClusterState, NodeCredentialStore, PeerAdmission, announce_primary, begin_ca_rotation,
+    cluster_trust, compare_replicas, describe_slot_moves, fetch_cluster_state,
+    fetch_credential_statuses, fetch_leader_preference,
 };
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
@@ -247,6 +247,14 @@ impl ClusterHost for ClusterAdministration {
         keep_secret: bool,
     ) -> BoxFuture<'_, Result<(), AdminError>> {
         async move { self.remove_lost(&name, force, keep_secret).await }.boxed()
+    }
+
+    fn set_primary(&self, primary: Option<NodeId>) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            let view = self.view().await?;
+            announce_primary(&*self.directory, &self.node, &*self.network, &view, primary).await
+        }
+        .boxed()
     }
 
     fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>> {

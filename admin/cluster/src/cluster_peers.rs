@@ -42,8 +42,11 @@ impl ClusterPeers {
     /// unreachable.
     pub fn look(&self, error: String, node: Option<&NodeStatus>) -> LocalClusterView {
         let groups = node.map_or(&[][..], |node| &node.groups);
+        let pair = node.and_then(|node| node.pair.as_ref());
         LocalClusterView {
             error,
+            partner: pair.and_then(|pair| pair.partner).map(|id| self.name(id.0)),
+            awaits_standby: pair.is_some_and(|pair| pair.awaits_standby),
             nodes: self.others(),
             copies: groups.iter().map(|group| self.copy(group)).collect(),
             old_copies: self.old_copies(groups),

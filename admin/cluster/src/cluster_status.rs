@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{
     BlockedReplicaMoves, ClusterCaStatus, ClusterNodeStatus, ClusterStatus, MissingReplicas,
-    NodeDiskStatus, NodeLatency, NodeLossImpact, RaftGroupStatus, ReplicaDigest, ShardVerification,
-    VerificationVerdict, ZoneLossImpact,
+    NodeDiskStatus, NodeLatency, NodeLossImpact, PairStatus, RaftGroupStatus, ReplicaDigest,
+    ShardVerification, VerificationVerdict, ZoneLossImpact,
 };
 use mailrook_cluster::{NodeHealth, RaftRole};
 use mailrook_control::{
@@ -98,6 +98,21 @@ pub fn status(
         losing_zones: losing_zones(&plans),
         preferred_zone: plans.leader_preference.zone.clone(),
         auto_rebalance: None,
+        pair: plans.leader_preference.primary.map(|primary| pair(view, primary, &names)),
+    }
+}
+
+fn pair(view: &ClusterState, primary: NodeId, names: &NodeNames) -> PairStatus {
+    let standby = view.nodes.iter().find(|node| node.has_store() && node.id != primary);
+    let led = view.groups.iter().filter(|group| group.leader.is_some());
+    let lags = led.filter_map(|group| group.status.as_ref()).map(|leader| {
+        let matched = leader.progress.iter().map(|other| other.matched_index).max();
+        leader.committed_index.saturating_sub(matched.unwrap_or(0))
+    });
+    PairStatus {
+        primary: name_of(names, primary),
+        standby: standby.map(|node| node.name.clone()),
+        lag: lags.sum(),
     }
 }
 

@@ -35,8 +35,7 @@ pub fn stopped_mail(
 /// Reports the nodes and zones whose loss would stop mail. That is a problem only in a cluster that is set up to
 /// survive a failure.
 pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
-    let members = cluster.nodes.iter().filter(|node| node.state != "removed");
-    let stores = members.filter(|node| node.front.is_none()).count();
+    let stores = cluster.stores().count();
     judge_preferred_zone(notes, cluster);
     if stores < 2 {
         return;
@@ -47,6 +46,10 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             Severity::Warning,
             "Do not stop the nodes named until every replica can write and every link works again: `mailrook status` shows the cause.",
         ),
+        false if cluster.pair.is_some() => (
+            Severity::Advice,
+            "The standby takes over only when you run `mailrook recover --lost PRIMARY` on it. Three nodes fail over by themselves.",
+        ),
         false if cluster.copies == 1 => (
             Severity::Advice,
             "Mail is not replicated. Once three or more nodes have room, run `mailrook cluster set --replicas 3`.",
@@ -54,7 +57,8 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         false => (
             Severity::Advice,
             "Surviving a failure requires three nodes and three replicas; the third node may be a \
-             witness: see docs/guides/cluster/two-sites.md.",
+             witness: see docs/guides/cluster/two-sites.md. With two, `mailrook cluster set \
+             --primary NODE` makes the other a standby that can take over.",
         ),
     };
     let mut nodes_by_mail: Vec<(String, Vec<&str>)> = Vec::new();

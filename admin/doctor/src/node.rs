@@ -126,6 +126,9 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         // Refused links are down, so advice about the network would mislead.
         return;
     }
+    if super::pair::judge_absent_partner(notes, view) {
+        return;
+    }
     let outdated = view.nodes.iter().filter(|node| node.outdated);
     let outdated = Vec::from_iter(outdated.map(|node| node.name.as_str())).join(", ");
     if !outdated.is_empty() {

@@ -1,6 +1,6 @@
 //! Checks that pace a rolling update. Both read the loss forecast.
 
-use mailrook_admin_api::{ClusterNodeStatus, ClusterStatus, RaftGroupStatus, list_shards};
+use mailrook_admin_api::{ClusterStatus, RaftGroupStatus, list_shards};
 use mailrook_types::ShardId;
 
 use super::loss_forecast::REDUNDANT_REPLICAS_MIN;
@@ -37,7 +37,7 @@ pub fn check_safe_to_stop(cluster: Option<&ClusterStatus>) -> Result<(), String>
 /// # Errors
 /// Names the groups that wait for the node.
 pub fn check_synced(cluster: &ClusterStatus, id: u64) -> Result<(), String> {
-    let own = stores(cluster).find(|node| node.id == id && node.state == "active");
+    let own = cluster.stores().find(|node| node.id == id && node.state == "active");
     let Some(own) = own.filter(|_| is_redundant(cluster)) else {
         return Ok(());
     };
@@ -56,16 +56,12 @@ fn waits_for(cluster: &ClusterStatus, group: &RaftGroupStatus, own: &str) -> boo
     if critical.is_empty() || critical.contains(&own) {
         return false;
     }
-    let voters = stores(cluster).filter(|node| group.voters.contains(&node.name));
+    let voters = cluster.stores().filter(|node| group.voters.contains(&node.name));
     is_member || voters.count() < REDUNDANT_REPLICAS_MIN
 }
 
-fn stores(cluster: &ClusterStatus) -> impl Iterator<Item = &ClusterNodeStatus> {
-    cluster.nodes.iter().filter(|node| node.state != "removed" && node.front.is_none())
-}
-
 fn is_redundant(cluster: &ClusterStatus) -> bool {
-    stores(cluster).count().min(usize::from(cluster.copies)) >= REDUNDANT_REPLICAS_MIN
+    cluster.stores().count().min(usize::from(cluster.copies)) >= REDUNDANT_REPLICAS_MIN
 }
 
 fn check_groups(

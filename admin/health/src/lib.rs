@@ -34,6 +34,7 @@ mod queue_metrics;
 mod recent_errors;
 mod repairs;
 mod settings;
+mod standby;
 mod trace;
 mod unfreed_mail;
 
@@ -64,5 +65,6 @@ pub use queue_cache::QueueOverviewCache;
 pub use queue_metrics::QueueMetrics;
 pub use recent_errors::{LoggedError, RecentErrors, logged_error_problem};
 pub use repairs::{repair_problem, stalled_maintenance};
+pub use standby::standby_problem;
 pub use trace::{add_trace_metrics, unwritten_audit_entries};
 pub use unfreed_mail::UnfreedMailHealth;

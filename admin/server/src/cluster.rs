@@ -21,6 +21,7 @@ use super::{
     auto_rebalance::auto_rebalance_commands,
     auto_shards::auto_shards_command,
     node_name::find_node,
+    pair,
     request_handler::{AdminError, AdminResult, ClusterHost, DONE, RequestHandler, no_handler},
 };
 
@@ -43,6 +44,7 @@ impl RequestHandler {
             shards: None,
             auto_shards: false,
             preferred_zone: None,
+            primary: None,
             auto_rebalance_bytes_per_second: None,
             upgrade_after_ms: Some(ms),
             force: _,
@@ -74,6 +76,9 @@ impl RequestHandler {
                     let text = "no other node is available for this node's clients: first start another \
                      node, or run `mailrook node undrain` on one";
                     return Err(AdminError::Refused(text.to_owned()));
+                }
+                if !keep_copies {
+                    pair::check_drain(&status, &node.name)?;
                 }
                 let sessions_until = end_sessions_after_seconds
                     .map(|after| Timestamp::now().saturating_add(Duration::from_secs(after)));
@@ -119,6 +124,7 @@ impl RequestHandler {
                 shards,
                 auto_shards,
                 preferred_zone,
+                primary,
                 auto_rebalance_bytes_per_second: rate,
                 upgrade_after_ms,
                 force,
@@ -128,6 +134,7 @@ impl RequestHandler {
                 // applied.
                 let now = cluster.status().await.map_err(unreached)?;
                 asked.check(&now)?;
+                let primary = pair::check_change(&now, primary.as_deref(), copies)?;
                 self.check_first_replication(&asked, &now).await?;
                 let preferred_zone = preferred_zone.map(|zone| preferred_zone_command(&now, zone));
                 if auto_shards {
@@ -155,6 +162,9 @@ impl RequestHandler {
                 let rebalancing = rate.map(auto_rebalance_commands).unwrap_or_default();
                 for command in commands.into_iter().flatten().chain(rebalancing) {
                     self.change(command).await?;
+                }
+                if let Some(primary) = primary {
+                    cluster.set_primary(primary).await?;
                 }
                 if let Some(ms) = upgrade_after_ms {
                     UPGRADE_AFTER_MS.put(&*self.directory, Some(&ms)).await?;
@@ -479,6 +489,7 @@ mod tests {
             losing_zones: Vec::new(),
             preferred_zone: None,
             auto_rebalance: None,
+            pair: None,
         }
     }
 

@@ -46,6 +46,7 @@ mod namespaces;
 mod node_addresses;
 mod node_name;
 mod operator;
+mod pair;
 mod peer;
 mod queue;
 mod quota;

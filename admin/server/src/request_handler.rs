@@ -28,7 +28,7 @@ use mailrook_store_api::{
         NewAccount, meta_command, meta_query,
     },
 };
-use mailrook_types::{Address, Domain, Feature, SpecialUse, Timestamp};
+use mailrook_types::{Address, Domain, Feature, NodeId, SpecialUse, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
@@ -189,6 +189,8 @@ pub trait ClusterHost: Send + Sync + 'static {
         force: bool,
         keep_secret: bool,
     ) -> BoxFuture<'_, Result<(), AdminError>>;
+    /// Names the primary, or ends that mode. Returns once the nodes have saved it.
+    fn set_primary(&self, primary: Option<NodeId>) -> BoxFuture<'_, Result<(), StoreError>>;
     /// Starts a rotation of the cluster's CA.
     fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>>;
 }

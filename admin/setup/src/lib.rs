@@ -32,6 +32,7 @@ mod secrets;
 mod self_signed;
 mod shared_settings;
 mod site_settings;
+mod standby;
 mod steps;
 mod temporary_server;
 mod web;
@@ -320,6 +321,9 @@ impl Setup<'_> {
                 self.add_mail(&client, planned.account, &planned.config, &mut report)?;
             } else if !planned.blocklists.is_empty() {
                 self.add_site_settings(&client, &planned, machine.starter)?;
+            }
+            if steps.contains(&SetupStep::Join) {
+                report.possible_primary = self.offer_standby(&client, &planned.config.cluster.name);
             }
         }
         if let Some(server) = temporary {

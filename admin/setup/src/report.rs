@@ -29,6 +29,9 @@ pub struct SetupReport {
     pub runs: bool,
     /// True if other nodes can join this server's cluster.
     pub takes_nodes: bool,
+    /// Name of the cluster's other node, if this one could be its standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub possible_primary: Option<String>,
     /// URL of the admin console, if it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console: Option<String>,
@@ -95,6 +98,14 @@ impl SetupReport {
         if self.takes_nodes {
             text += "\nTo add a machine, run `mailrook node token` here and `mailrook setup --join -` on \
              that machine.\n";
+        }
+        if let Some(primary) = &self.possible_primary {
+            let _ = write!(
+                text,
+                "\nIf you stay with two nodes, make this one a standby that can take over:\n  {} \
+                 cluster set --primary {primary}\n",
+                self.program()
+            );
         }
         if let Some(account) = &self.account {
             text += &self.trial(account, config);

@@ -16,7 +16,8 @@ use super::{
 const PROBLEMS_MAX: usize = 30;
 
 /// Settings stored in the cluster that administrators may try to set in the file.
-const CLUSTER_WIDE: [&str; 4] = ["auto_rebalance", "heal_after", "preferred_zone", "replicas"];
+const CLUSTER_WIDE: [&str; 5] =
+    ["auto_rebalance", "heal_after", "preferred_zone", "primary", "replicas"];
 
 /// Error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -113,9 +113,9 @@ impl RunningServer {
 
     /// True if this node may be on the minority side of a partition: the directory is unreachable,
     /// and the unreachable nodes may be continuing without it. False if those nodes are down,
-    /// because no other node could then serve clients better.
+    /// because no other node could then serve clients better, and on a primary, which needs none.
     fn is_cut_off(&self) -> bool {
-        let store = self.store.read().clone();
+        let store = self.store.read().clone().filter(|store| !store.node.is_primary());
         let cluster = store.as_ref().and_then(|store| store.cluster.as_ref());
         cluster.is_some_and(|cluster| {
             cluster.reached.silent_for() > CUT_OFF_AFTER && cluster.peers.may_go_on_without_this()

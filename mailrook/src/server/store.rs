@@ -268,6 +268,12 @@ impl StoreServices {
                 Ok(_) => return Ok(()),
                 Err(StoreError::Unavailable(why)) => {
                     let troubles = cluster.peers.troubles();
+                    let pair = self.node.pair_state().filter(|pair| pair.awaits_standby);
+                    let standby = pair.and_then(|pair| Some(cluster.peers.name(pair.partner?.0)));
+                    let why = match &standby {
+                        Some(name) => format!("the standby {name} may have taken over"),
+                        None => why,
+                    };
                     if told.elapsed() >= WAIT_TOLD_EVERY {
                         told = Instant::now();
                         warn!(
@@ -285,6 +291,8 @@ impl StoreServices {
                             warn!("{}", mailrook_doctor::old_copy_advice(&old));
                         } else if !cluster.peers.outdated().is_empty() {
                             warn!("{}", mailrook_doctor::outdated_release_advice());
+                        } else if let Some(name) = &standby {
+                            warn!("{}", mailrook_doctor::awaited_standby_advice(name));
                         } else if cluster.peers.reaches_nobody() {
                             warn!("{}", mailrook_doctor::SEEDS_ADVICE);
                         }

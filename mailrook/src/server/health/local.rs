@@ -8,7 +8,7 @@ use mailrook_health::{
     failed_orders, failing_catch_up, foreign_cluster_problems, forwarder_problem, garbage_problems,
     job_problem, latency_problem, link_problems, logged_error_problem, memory_problems,
     missing_ldap_users, node_memory, refused_ldap_users, repair_problem, reverse_proxy_problem,
-    seed_problem, stalled_maintenance,
+    seed_problem, stalled_maintenance, standby_problem,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, PausedProvider, RelayDenial};
@@ -155,6 +155,7 @@ impl RunningServer {
             // The scrub reports the damage of replicas that still serve.
             let log_only = node.repairs().into_iter().filter(|repair| repair.is_log_only);
             problems.extend(log_only.map(|repair| repair_problem(&name, &repair)));
+            problems.extend(node.pair_state().and_then(|pair| standby_problem(&name, &pair)));
             problems.extend(stalled_maintenance(&name, node.maintenance_stalled_for()));
         }
         if let Some(pool) = self.pool_usage() {

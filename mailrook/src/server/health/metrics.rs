@@ -131,4 +131,10 @@ fn add_cluster(page: &mut MetricsPage, cluster: &ClusterStatus) {
         "Shards with fewer healthy replicas than they should have.",
         cluster.under_replicated.len(),
     );
+    page.one(
+        MetricKind::Gauge,
+        "cluster_standby_lag_entries",
+        "Committed Raft log entries that the standby may lack; 0 in a cluster without a primary.",
+        cluster.pair.as_ref().map_or(0, |pair| pair.lag),
+    );
 }

@@ -64,6 +64,7 @@ ANSWERS = {
     "Use DNS blocklists": "no",
     "Accept the terms": machines.ACME_DIRECTORY,
     "Enable the webmail": "yes",
+    "Unless a third node follows": "no",
     "Back up to": "/mnt/backup",
     r"\[y/N": "y",
 }

@@ -1,0 +1,43 @@
+//! Reports a primary that acknowledges mail which its standby may lack.
+
+use mailrook_admin_api::{Finding, Severity, Subsystem, list_shards};
+use mailrook_cluster::PairState;
+use mailrook_transport::NodeName;
+
+/// Returns a finding if the node `name` is a primary that does not wait for its standby.
+pub fn standby_problem(name: &str, pair: &PairState) -> Option<Finding> {
+    if pair.unprotected.is_empty() {
+        return None;
+    }
+    let shards = list_shards(&pair.unprotected);
+    let found = format!("The primary {name} is alone: a failover may lose new mail of {shards}.");
+    let advice = match pair.partner.map(NodeName) {
+        Some(standby) => format!(
+            "Start or repair {standby}. The primary waits for it again once it has caught up. If it \
+             is lost for good, run `mailrook node replace {standby}`, and join a new node."
+        ),
+        None => {
+            "Join a standby with `mailrook node token`, or run `mailrook cluster set --primary \
+                 none`."
+                .to_owned()
+        }
+    };
+    let finding = Finding::new(Severity::Warning, "node", &name, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Replica))
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn only_unprotected_shards_are_a_problem() {
+        let mut pair = PairState { partner: None, awaits_standby: false, unprotected: Vec::new() };
+        assert!(standby_problem("n1", &pair).is_none());
+        pair.unprotected.push(ShardId(3));
+        let found = standby_problem("n1", &pair).unwrap().found;
+        assert!(found.contains("n1 is alone") && found.contains("shard 3"), "{found}");
+    }
+}
