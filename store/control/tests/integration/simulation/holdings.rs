@@ -87,7 +87,8 @@ fn flushed_inboxes(folder: &Path, accounts: &[AccountId]) -> BTreeMap<AccountId,
     found
 }
 
-fn logged(log: &dyn RaftLogStore, shard: ShardId) -> BTreeSet<usize> {
+/// Numbers of the messages in a shard's durable log.
+pub fn logged(log: &dyn RaftLogStore, shard: ShardId) -> BTreeSet<usize> {
     // The log numbers its groups from 1.
     let group = u64::from(shard.0) + 1;
     let read = |(first, last)| log.read_entries(group, first, last + 1, usize::MAX).unwrap();

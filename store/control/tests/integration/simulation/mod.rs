@@ -39,7 +39,7 @@ use failure::Failure;
 use front::Retry;
 use run::{
     NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_follower_reads,
-    run_gray_failure, run_old_copy, run_recovery, run_slow_disks, run_stalled_successor,
+    run_gray_failure, run_old_copy, run_pair, run_recovery, run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -113,6 +113,11 @@ fn recoveries_neither_mix_nor_delete_histories() {
         println!("seed {seed}: {outcome}, in {:?}", begun.elapsed());
         Ok(())
     });
+}
+
+#[test]
+fn standby_has_all_that_was_acknowledged_or_read() {
+    try_seeds(1, |seed| run_pair(sound(seed)));
 }
 
 #[test]

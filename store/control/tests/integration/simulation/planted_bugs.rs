@@ -6,7 +6,10 @@ use crate::simulation::{
     failure::Failure,
     front::Retry,
     is_long, log,
-    run::{Scenario, run, run_compaction_crashes, run_lost_reply, run_recreated_replicas},
+    run::{
+        Scenario, run, run_compaction_crashes, run_lost_reply, run_recreated_replicas,
+        run_slow_standby,
+    },
     sound,
 };
 
@@ -79,4 +82,10 @@ fn cutting_the_log_too_early_is_caught() {
     if is_long() {
         caught_at_random(bug, invariant);
     }
+}
+
+#[test]
+fn applying_before_the_fsync_of_the_standby_is_caught() {
+    let bug = planted(FaultInjection::ApplyBeforeStandby);
+    caught_by_script(run_slow_standby, bug, "the_standby_has_all_that_was_seen");
 }

@@ -8,6 +8,7 @@ mod gray_failure;
 mod growth;
 mod lost_reply;
 mod old_copy;
+mod pair;
 mod partial_partition;
 mod recovery;
 mod recreated_replicas;
@@ -49,6 +50,7 @@ pub use gray_failure::run_gray_failure;
 pub use growth::{NodeTraffic, measure_traffic};
 pub use lost_reply::run_lost_reply;
 pub use old_copy::run_old_copy;
+pub use pair::{run_pair, run_slow_standby};
 pub use partial_partition::{Layout, run_partial_partition};
 pub use recovery::{RECOVERY_KINDS, RecoveryEvidence, Side, run_recovery};
 pub use recreated_replicas::run_recreated_replicas;
@@ -260,8 +262,9 @@ impl Run {
             let runs = |status: &GroupStatus| !matches!(status.role, RaftRole::Stopped { .. });
             let leads = |status: &&GroupStatus| {
                 status.role == RaftRole::Leader
-                    && status.voters.len() == copies.len()
-                    && status.learners.is_empty()
+                    && status.voters.len() + status.learners.len() == copies.len()
+                    // Of two replicas, only one votes.
+                    && status.learners.len() == usize::from(self.copies == 2)
                     && !status.changing
             };
             copies.len() == self.copies
