@@ -249,7 +249,8 @@ async fn libmilter_hears_and_changes_everything() {
 }
 
 async fn start_rspamd() -> Peer {
-    start_rspamd_with("").await
+    start_rspamd_with(r#"worker "normal" { bind_socket = "@DIR@/socket mode=0600"; count = 1; }"#)
+        .await
 }
 
 async fn start_rspamd_with(more: &str) -> Peer {
