@@ -10,7 +10,7 @@ use mailrook_store_api::shard::{
     AccountCommand, AccountOperation, AclEntry, AdoptionChange, AdoptionOperation, MailboxInfo,
     effective_rights,
 };
-use mailrook_types::{MailboxId, MessageId, SpecialUse, Timestamp};
+use mailrook_types::{MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
@@ -29,6 +29,8 @@ pub(super) struct Deletions {
     /// Rights that each mailbox granted at every removal. Its owner may have deleted messages in
     /// order to share it.
     acls: HashMap<MailboxId, Vec<AclEntry>>,
+    /// Names that mailboxes had before they were moved into the trash.
+    former_names: HashMap<MailboxId, MailboxName>,
     /// Time at which the first message was removed.
     pub(super) first: Option<Timestamp>,
     /// Time at which the last message was removed.
@@ -57,6 +59,7 @@ impl Deletions {
                 | AccountOperation::DeleteMailbox(_)
                 | AccountOperation::DestroyMailbox { .. }
                 | AccountOperation::UpdateEmails(_)
+                | AccountOperation::UpdateEmailsWithTrashRoom(_)
                 | AccountOperation::Adopt(AdoptionOperation {
                     change: AdoptionChange::Expunge(..)
                         | AdoptionChange::DeleteMailbox(..)
@@ -91,6 +94,36 @@ impl Deletions {
                 }
             }
             self.mailboxes.insert(id, info);
+        }
+        Ok(())
+    }
+
+    /// Records the names of mailboxes that a command moves into the trash, which is how Thunderbird
+    /// deletes a folder. `view` is the state before the command.
+    pub(super) fn record_rename(
+        &mut self,
+        view: &dyn ReadView,
+        command: &AccountCommand,
+    ) -> Result<(), RestoreError> {
+        let (AccountOperation::RenameMailbox { from, to }
+        | AccountOperation::RenameMailboxWithUses { from, to }) = &command.operation
+        else {
+            return Ok(());
+        };
+        let mailboxes = AccountState::of_view(view, command.account).mailboxes()?.mailboxes;
+        let is_in_trash = |name: &MailboxName| {
+            let mut ancestors = mailboxes.iter().filter(|of| name.is_below(&of.name));
+            ancestors.any(|of| is_trash(of) || of.name.is_usual_trash())
+        };
+        let (was_deleted, is_deleted) = (is_in_trash(from), is_in_trash(to));
+        // RFC 9051 §6.3.6: INBOX and its children stay.
+        let moving = mailboxes.iter().filter(|of| of.name == *from || of.name.is_below(from));
+        for info in moving.filter(|_| !from.is_inbox()) {
+            if !is_deleted {
+                self.former_names.remove(&info.status.id);
+            } else if !was_deleted {
+                self.former_names.insert(info.status.id, info.name.clone());
+            }
         }
         Ok(())
     }
@@ -147,7 +180,10 @@ impl Deletions {
             let present = end.iter().find(|mailbox| mailbox.info.status.id == id);
             let info = present.map(|mailbox| &mailbox.info).or(self.mailboxes.get(&id));
             contents.extend(info.map(|info| PastMailbox {
-                info: info.clone(),
+                info: MailboxInfo {
+                    name: self.former_names.get(&id).unwrap_or(&info.name).clone(),
+                    ..info.clone()
+                },
                 acl: self.acls.get(&id).cloned().unwrap_or_default(),
                 subscribed: present.is_none_or(|mailbox| mailbox.subscribed),
                 messages,

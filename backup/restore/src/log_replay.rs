@@ -13,7 +13,8 @@ use mailrook_mailbox::ShardStateMachine;
 use mailrook_store_api::{
     meta::MetaStateMachine,
     shard::{
-        AccountAdminOperation, AccountOperation, AdoptionChange, AdoptionOperation, ShardCommand,
+        AccountAdminOperation, AccountOperation, AdoptionChange, AdoptionOperation,
+        RetentionOperation, ShardCommand,
     },
 };
 use mailrook_types::{ShardId, Timestamp};
@@ -124,7 +125,8 @@ pub(super) fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, Rest
     command.transpose().map_err(|error| RestoreError::Damaged(error.to_string()))
 }
 
-/// True for commands that store mail or prepare for storing it, and modify no messages by UID.
+/// True for commands that store mail, prepare for storing it or protect it, and name no messages by
+/// UID or ID.
 pub(super) fn is_addition(command: &ShardCommand) -> bool {
     match command {
         ShardCommand::Deliver(_)
@@ -139,9 +141,13 @@ pub(super) fn is_addition(command: &ShardCommand) -> bool {
                     | AccountAdminOperation::CreateWithRetention { .. }
                     | AccountAdminOperation::SetQuota(_)
             ) | AccountOperation::CreateMailbox(_)
+                | AccountOperation::CreateMailboxWithUses(_)
                 | AccountOperation::Append(_)
                 | AccountOperation::AppendUploaded { .. }
                 | AccountOperation::RestoreMessages { .. }
+                | AccountOperation::Retention(
+                    RetentionOperation::Set { .. } | RetentionOperation::MarkRemoved(_)
+                )
                 | AccountOperation::Adopt(AdoptionOperation {
                     change: AdoptionChange::Claim { .. }
                         | AdoptionChange::OpenMailbox { .. }

@@ -156,6 +156,7 @@ features! {
     QuotaAllowances = 16, "exempting removed mail from the quota";
     KeptMail = 16, "keeping deleted mail, and legal holds";
     Standby = 16, "a standby node";
+    TrashHabits = 16, "following clients' habits with the trash";
 }
 
 impl Feature {

@@ -96,6 +96,11 @@ impl MailboxName {
         self.0.rsplit_once(MailboxName::SEPARATOR).map(|(parent, _)| MailboxName(parent.into()))
     }
 
+    /// Returns the name of the topmost ancestor, or this name at the top level.
+    pub fn top_level(&self) -> MailboxName {
+        MailboxName(self.0.split(MailboxName::SEPARATOR).next().unwrap_or_default().into())
+    }
+
     /// True if this mailbox is a descendant of `ancestor`.
     pub fn is_below(&self, ancestor: &MailboxName) -> bool {
         self.0

@@ -92,6 +92,11 @@ impl SpecialUse {
 }
 
 impl crate::MailboxName {
+    /// Returns the special use of the default mailbox that has this name, in any letter case.
+    pub fn default_use(&self) -> Option<SpecialUse> {
+        SpecialUse::parse(&format!("\\{self}"))
+    }
+
     /// True for a name that clients give their own trash, at the top level or below INBOX.
     ///
     /// Replicas must agree on this, so the usual names of the trash never change.

@@ -42,6 +42,7 @@ mod storing;
 mod thread;
 mod tokens;
 mod transport;
+mod trash;
 mod uid_only;
 mod unauthenticate;
 mod utf8;

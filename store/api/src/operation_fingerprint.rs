@@ -24,12 +24,16 @@ impl OperationFingerprint {
     ) -> Option<OperationFingerprint> {
         match change {
             AccountOperation::CreateMailbox(_)
+            | AccountOperation::CreateMailboxWithUses(_)
             | AccountOperation::DeleteMailbox(_)
             | AccountOperation::DestroyMailbox { .. }
-            | AccountOperation::RenameMailbox { .. } => {
+            | AccountOperation::RenameMailbox { .. }
+            | AccountOperation::RenameMailboxWithUses { .. } => {
                 Some(OperationFingerprint::from_value(&("names", account, change), true))
             }
-            AccountOperation::Copy { .. } | AccountOperation::CopyWithTrashRoom { .. } => {
+            AccountOperation::Copy { .. }
+            | AccountOperation::CopyWithTrashRoom { .. }
+            | AccountOperation::CopyWithAnyTrashRoom { .. } => {
                 Some(OperationFingerprint::from_value(&("copy", account, change), false))
             }
             // Appends of prepared messages use `from_append`.
@@ -48,6 +52,7 @@ impl OperationFingerprint {
             | AccountOperation::SetAcl { .. }
             | AccountOperation::Annotate { .. }
             | AccountOperation::UpdateEmails(_)
+            | AccountOperation::UpdateEmailsWithTrashRoom(_)
             | AccountOperation::IndexEmails(_)
             | AccountOperation::ReclaimKeywords
             | AccountOperation::Sieve(_)

@@ -83,6 +83,11 @@ impl StoreClient {
         &self,
         change: AccountOperation,
     ) -> Result<Result<AccountOperation, CommandRefusal>, StoreError> {
+        // The cached level spares an older cluster a directory query for each of these operations.
+        let change = match self.has_reached(Feature::TrashHabits) {
+            true => change,
+            false => change.without_trash_habits(),
+        };
         let Err(disabled) = self.require(change.required_feature()).await? else {
             return Ok(Ok(change));
         };

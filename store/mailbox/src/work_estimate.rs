@@ -63,7 +63,9 @@ impl Estimator<'_> {
             Op::Copy { mailbox, uids, remove_originals: true, .. } => {
                 ("MOVE", self.selected(*mailbox, uids))
             }
-            Op::Copy { mailbox, uids, .. } | Op::CopyWithTrashRoom { mailbox, uids, .. } => {
+            Op::Copy { mailbox, uids, .. }
+            | Op::CopyWithTrashRoom { mailbox, uids, .. }
+            | Op::CopyWithAnyTrashRoom { mailbox, uids, .. } => {
                 ("COPY", self.selected(*mailbox, uids))
             }
             Op::StoreFlags { mailbox, uids, .. }
@@ -77,14 +79,16 @@ impl Estimator<'_> {
             }
             Op::Remove { mailbox, uids } => ("EXPUNGE", self.selected(*mailbox, uids)),
             Op::CloseMaildrop { mailbox, uids, .. } => ("POP3 QUIT", self.selected(*mailbox, uids)),
-            Op::RenameMailbox { from, .. } => ("RENAME", self.renamed(from)),
+            Op::RenameMailbox { from, .. } | Op::RenameMailboxWithUses { from, .. } => {
+                ("RENAME", self.renamed(from))
+            }
             Op::Append(batch) => ("APPEND", batch.messages.len() as u64),
             Op::AppendUploaded { digests, .. } => {
                 ("APPEND", digests.len() as u64 * MESSAGES_PER_CHUNK)
             }
             Op::Replace { .. } => ("REPLACE", 1),
             Op::RestoreMessages { uids, .. } => ("restore", uids.len()),
-            Op::UpdateEmails(updates) => {
+            Op::UpdateEmails(updates) | Op::UpdateEmailsWithTrashRoom(updates) => {
                 let steps = updates.iter().map(|update| update.steps().max(1) as u64);
                 ("Email/set", steps.sum())
             }
@@ -96,7 +100,7 @@ impl Estimator<'_> {
             Op::Adopt(operation) => ("import", self.adopted(&operation.change)),
             // The messages are purged later.
             Op::DeleteMailbox(_) | Op::DestroyMailbox { .. } => ("DELETE", 1),
-            Op::CreateMailbox(_) => ("CREATE", 1),
+            Op::CreateMailbox(_) | Op::CreateMailboxWithUses(_) => ("CREATE", 1),
             Op::Account(_)
             | Op::Subscribe { .. }
             | Op::SetAcl { .. }

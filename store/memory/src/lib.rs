@@ -432,6 +432,10 @@ impl MemoryCluster {
         account: AccountId,
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
+        let change = match self.0.level.load(Ordering::SeqCst) >= Feature::TrashHabits.level() {
+            true => change,
+            false => change.without_trash_habits(),
+        };
         let Some(fingerprint) = OperationFingerprint::from_operation(account, &change) else {
             let op = sequence.begin_operation();
             return self.change_as(sequence, op, account, change);

@@ -154,13 +154,19 @@ impl ShardCommand {
                         | AdoptionChange::DeleteMailbox(..)
                         | AdoptionChange::Expunge(..)
                 ),
-                AccountOperation::UpdateEmails(updates) => updates.iter().all(|update| {
-                    let mailboxes = update.mailboxes.as_ref();
-                    mailboxes.is_none_or(MailboxesUpdate::adds_no_copy)
-                }),
+                AccountOperation::UpdateEmails(updates)
+                | AccountOperation::UpdateEmailsWithTrashRoom(updates) => {
+                    updates.iter().all(|update| {
+                        let mailboxes = update.mailboxes.as_ref();
+                        mailboxes.is_none_or(MailboxesUpdate::adds_no_copy)
+                    })
+                }
                 AccountOperation::CopyWithTrashRoom { .. }
+                | AccountOperation::CopyWithAnyTrashRoom { .. }
                 | AccountOperation::CreateMailbox(_)
+                | AccountOperation::CreateMailboxWithUses(_)
                 | AccountOperation::RenameMailbox { .. }
+                | AccountOperation::RenameMailboxWithUses { .. }
                 | AccountOperation::Subscribe { .. }
                 | AccountOperation::Append(_)
                 | AccountOperation::AppendUploaded { .. }
@@ -423,6 +429,34 @@ pub enum AccountOperation {
     /// [`AccountOperationReply::Retention`](crate::AccountOperationReply::Retention). Since
     /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
     Retention(RetentionOperation),
+    /// Like [`AccountOperation::CreateMailbox`], except that a new mailbox with a
+    /// [default name](MailboxName::default_use) takes that special use if it is free. Since
+    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    CreateMailboxWithUses(NewMailbox),
+    /// Like [`AccountOperation::RenameMailbox`], except that mailboxes lose their special uses below
+    /// a trash, and take free ones under a [default name](MailboxName::default_use). Since
+    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    RenameMailboxWithUses {
+        /// Current name.
+        from: MailboxName,
+        /// New name.
+        to: MailboxName,
+    },
+    /// Like [`AccountOperation::CopyWithTrashRoom`], but also for clients' own trash folders, for
+    /// folders below a trash, and [beyond the extra room](crate::limits::TRASH_COPIES_MAX). Since
+    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    CopyWithAnyTrashRoom {
+        /// Source mailbox.
+        mailbox: MailboxId,
+        /// Messages to copy. Those that do not exist are ignored.
+        uids: UidSet,
+        /// Target mailbox.
+        to: MailboxRef,
+    },
+    /// Like [`AccountOperation::UpdateEmails`], with the room of
+    /// [`AccountOperation::CopyWithAnyTrashRoom`]. Since
+    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    UpdateEmailsWithTrashRoom(Vec<EmailUpdate>),
 }
 
 /// UIDVALIDITY, HIGHESTMODSEQ or UIDNEXT of a mailbox that is being restored.
@@ -472,17 +506,35 @@ pub struct AnnotationUpdate {
 }
 
 impl AccountOperation {
+    /// Returns the form to send below
+    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    #[must_use]
+    pub fn without_trash_habits(self) -> AccountOperation {
+        match self {
+            Self::CreateMailboxWithUses(new) => Self::CreateMailbox(new),
+            Self::RenameMailboxWithUses { from, to } => Self::RenameMailbox { from, to },
+            Self::CopyWithAnyTrashRoom { mailbox, uids, to } => {
+                Self::CopyWithTrashRoom { mailbox, uids, to }
+            }
+            Self::UpdateEmailsWithTrashRoom(updates) => Self::UpdateEmails(updates),
+            other => other,
+        }
+    }
+
     /// True if the operation contains a mailbox name that versions below
     /// [`Feature::WildcardNames`](mailrook_types::Feature::WildcardNames) reject.
     pub fn has_wildcard_names(&self) -> bool {
         let is_wild =
             |to: &MailboxRef| matches!(to, MailboxRef::Name(name) if name.has_wildcards());
         match self {
-            AccountOperation::CreateMailbox(new) => new.name.has_wildcards(),
+            AccountOperation::CreateMailbox(new) | AccountOperation::CreateMailboxWithUses(new) => {
+                new.name.has_wildcards()
+            }
             AccountOperation::DeleteMailbox(name)
             | AccountOperation::DestroyMailbox { name, .. }
             | AccountOperation::Subscribe { name, .. } => name.has_wildcards(),
-            AccountOperation::RenameMailbox { from, to } => {
+            AccountOperation::RenameMailbox { from, to }
+            | AccountOperation::RenameMailboxWithUses { from, to } => {
                 from.has_wildcards() || to.has_wildcards()
             }
             AccountOperation::Append(append)
@@ -492,9 +544,9 @@ impl AccountOperation {
                 ..
             } => is_wild(&append.mailbox),
             AccountOperation::RestoreNumbers { mailbox, .. } => is_wild(mailbox),
-            AccountOperation::Copy { to, .. } | AccountOperation::CopyWithTrashRoom { to, .. } => {
-                is_wild(to)
-            }
+            AccountOperation::Copy { to, .. }
+            | AccountOperation::CopyWithTrashRoom { to, .. }
+            | AccountOperation::CopyWithAnyTrashRoom { to, .. } => is_wild(to),
             AccountOperation::Account(_)
             | AccountOperation::AppendUploaded { .. }
             | AccountOperation::Replace { .. }
@@ -513,6 +565,7 @@ impl AccountOperation {
             | AccountOperation::Contacts(_)
             | AccountOperation::Retention(_)
             | AccountOperation::UpdateEmails(_)
+            | AccountOperation::UpdateEmailsWithTrashRoom(_)
             | AccountOperation::IndexEmails(_) => false,
         }
     }

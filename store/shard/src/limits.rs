@@ -85,6 +85,11 @@ pub const MESSAGES_PER_COMMAND_MAX: u64 = 250_000;
 /// costs more.
 pub const COPIES_MAX: u64 = 1_000;
 
+/// Maximum copies of a message after one more was put into a trash, in an account that has used up
+/// the extra room. It allows for a message in four folders whose client expunges late. Copies share
+/// their body, so they cost only their index entries.
+pub const TRASH_COPIES_MAX: usize = 8;
+
 /// Maximum tracking IDs in each of an account's 256 buckets (16,384 in total). They record the
 /// senders that got a vacation reply, and the messages that the Sieve `duplicate` test has seen.
 pub const TRACKING_IDS_PER_BUCKET: usize = 64;

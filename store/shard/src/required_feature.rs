@@ -64,6 +64,10 @@ impl AccountOperation {
                 Feature::KeptMail
             }
             Self::Retention(..) => Feature::KeptMail,
+            Self::CreateMailboxWithUses(..)
+            | Self::RenameMailboxWithUses { .. }
+            | Self::CopyWithAnyTrashRoom { .. }
+            | Self::UpdateEmailsWithTrashRoom(..) => Feature::TrashHabits,
             Self::RestoreMessages { .. } | Self::RestoreNumbers { .. } => Feature::RestoredUids,
             Self::UpdateEmails(..) | Self::IndexEmails(..) | Self::DestroyMailbox { .. } => {
                 Feature::Emails

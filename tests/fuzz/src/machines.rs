@@ -308,7 +308,17 @@ fn email_update(choices: &mut Choices<'_>) -> EmailUpdate {
 }
 
 fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
-    match choices.below(22) {
+    match choices.below(26) {
+        25 => AccountOperation::UpdateEmailsWithTrashRoom(
+            (0..choices.below(3)).map(|_| email_update(choices)).collect(),
+        ),
+        24 => AccountOperation::CopyWithAnyTrashRoom {
+            mailbox: mailbox_id(choices),
+            uids: uids(choices),
+            to: mailbox_ref(choices),
+        },
+        23 => AccountOperation::RenameMailboxWithUses { from: name(choices), to: name(choices) },
+        22 => AccountOperation::CreateMailboxWithUses(new_mailbox(choices)),
         21 => AccountOperation::StoreFlagsWithUndelete {
             mailbox: mailbox_id(choices),
             uids: UidSet::from_range(Uid::MIN..=Uid::MAX),
@@ -454,8 +464,19 @@ fn new_mailbox(choices: &mut Choices<'_>) -> NewMailbox {
 }
 
 fn name(choices: &mut Choices<'_>) -> MailboxName {
-    let text =
-        choices.pick(&["INBOX", "INBOX", "A", "A/B", "A/B/C", "INBOX/X", "Z", "A/B/C/D/E", "ü"]);
+    let text = choices.pick(&[
+        "INBOX",
+        "INBOX",
+        "A",
+        "A/B",
+        "A/B/C",
+        "INBOX/X",
+        "Z",
+        "A/B/C/D/E",
+        "ü",
+        "Trash",
+        "Trash/A",
+    ]);
     MailboxName::parse(text).expect("these are names")
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::{ImapResponseCode, ObjectId, ResponseStatus};
+use mailrook_special_use::SpecialUseChange;
 use mailrook_store_api::shard::{
     AccountOperation, AccountOperationReply, MailboxRef, NewMailbox, account_operation,
 };
@@ -112,7 +113,14 @@ pub(crate) async fn rename(session: &mut ImapSession, from: &str, to: &str) -> C
     };
     to.require_not_hidden(&*store).await?;
     let (from, to) = (from.name, to.name);
-    change(session, owner, AccountOperation::RenameMailbox { from, to }).await?;
+    if let Some(tables) = session.context.shared_tables()
+        && to.default_use().is_some()
+        && let Some(status) = store.status(owner, MailboxRef::Name(from.clone())).await?
+    {
+        let renamed = SpecialUseChange { account: owner, mailbox: status.id };
+        renamed.mark(&*store, tables, to.default_use()).await?;
+    }
+    change(session, owner, AccountOperation::RenameMailboxWithUses { from, to }).await?;
     Ok(TaggedResponse::ok("RENAME completed"))
 }
 

@@ -328,7 +328,7 @@ impl WatchedMailboxes {
     /// (RFC 5465 §5).
     pub(crate) fn note_own(&mut self, change: &AccountOperation, reply: &AccountOperationReply) {
         match (change, reply) {
-            (AccountOperation::CreateMailbox(new), AccountOperationReply::Created(id)) => {
+            (AccountOperation::CreateMailboxWithUses(new), AccountOperationReply::Created(id)) => {
                 let known = KnownMailbox {
                     name: new.name.clone(),
                     special_use: new.special_use,
@@ -340,7 +340,7 @@ impl WatchedMailboxes {
             (AccountOperation::DeleteMailbox(name), _) => {
                 self.mailboxes.retain(|_, known| known.name != *name);
             }
-            (AccountOperation::RenameMailbox { from, to }, _) if !from.is_inbox() => {
+            (AccountOperation::RenameMailboxWithUses { from, to }, _) if !from.is_inbox() => {
                 for known in self.mailboxes.values_mut() {
                     let rest = known.name.as_str().strip_prefix(from.as_str());
                     let rest = rest.filter(|_| known.name == *from || known.name.is_below(from));

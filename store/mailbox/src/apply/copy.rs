@@ -6,7 +6,7 @@ use mailrook_types::{MailboxId, SpecialUse, UidSet};
 
 use crate::{
     AccountOperationReply, CommandRefusal, CopyResult, MailboxRef,
-    apply::append::require_quota_within,
+    apply::{append::require_quota_within, trash_room},
     field_reader::Damage,
     limits::COPIES_MAX,
     mailbox_edit::MailboxEdit,
@@ -31,6 +31,8 @@ pub(crate) enum CopyQuota {
     /// Like `WithinLimit`, but copies into the trash may exceed the limit, so that a full account
     /// can be cleaned up.
     TrashMayExceedLimit,
+    /// Like `WithinLimit`, with the exceptions of [`trash_room`].
+    AnyTrashMayExceedLimit,
 }
 
 pub(crate) fn apply(
@@ -64,7 +66,9 @@ pub(crate) fn copy_or_move(
         })?;
     }
     let remove_originals = matches!(room, CopyQuota::ReplacesOriginals | CopyQuota::RenamesInbox);
-    if !remove_originals && room != CopyQuota::Checked {
+    if room == CopyQuota::AnyTrashMayExceedLimit {
+        trash_room::require_for_copies(account, target.id, &entries)?;
+    } else if !remove_originals && room != CopyQuota::Checked {
         let bytes = entries.iter().map(|entry| u64::from(entry.size)).sum();
         let is_trash = target.record.special_use == Some(SpecialUse::Trash);
         let limit = match is_trash && room == CopyQuota::TrashMayExceedLimit {

@@ -12,6 +12,7 @@ mod confirm;
 mod contacts;
 mod copy;
 mod create_mailbox;
+mod default_uses;
 mod delete_mailbox;
 mod deliver;
 mod expunge;
@@ -32,12 +33,13 @@ mod skip_numbers;
 mod slot_move;
 mod store_flags;
 mod table;
+mod trash_room;
 mod update_emails;
 
 use mailrook_kv::{ApplyResult, KvError};
 use mailrook_types::Timestamp;
 
-use self::{append::FreedQuota, deliver::SieveCheck};
+use self::{append::FreedQuota, deliver::SieveCheck, trash_room::TrashRoom};
 use crate::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal,
     DeliverCommand, ShardCommand, ShardReply, SlotMoveStep, body, expiry,
@@ -251,11 +253,15 @@ fn execute_operation(
         AccountOperation::Adopt(operation) => adoption::apply(account, operation),
         AccountOperation::Account(change) => account::apply(account, change),
         AccountOperation::CreateMailbox(new) => create_mailbox::apply(account, new),
+        AccountOperation::CreateMailboxWithUses(new) => default_uses::create(account, new),
         AccountOperation::DeleteMailbox(name) => delete_mailbox::apply(account, name),
         AccountOperation::DestroyMailbox { name, mailbox, removes_messages } => {
             delete_mailbox::destroy(account, name, *mailbox, *removes_messages)
         }
         AccountOperation::RenameMailbox { from, to } => rename_mailbox::apply(account, from, to),
+        AccountOperation::RenameMailboxWithUses { from, to } => {
+            default_uses::rename(account, from, to)
+        }
         AccountOperation::Subscribe { name, subscribed } => {
             if *subscribed {
                 mailbox_names::subscribe(account, name)?;
@@ -297,6 +303,9 @@ fn execute_operation(
         AccountOperation::CopyWithTrashRoom { mailbox, uids, to } => {
             copy::apply(account, *mailbox, uids, to, copy::CopyQuota::TrashMayExceedLimit)
         }
+        AccountOperation::CopyWithAnyTrashRoom { mailbox, uids, to } => {
+            copy::apply(account, *mailbox, uids, to, copy::CopyQuota::AnyTrashMayExceedLimit)
+        }
         AccountOperation::Replace { mailbox, uid, by } => {
             replace::apply(account, *mailbox, *uid, by)
         }
@@ -319,7 +328,10 @@ fn execute_operation(
         AccountOperation::Annotate { mailbox, annotations } => {
             annotate::apply(account, *mailbox, annotations)
         }
-        AccountOperation::UpdateEmails(updates) => update_emails::apply(account, updates),
+        AccountOperation::UpdateEmails(updates) => update_emails::apply(account, updates, None),
+        AccountOperation::UpdateEmailsWithTrashRoom(updates) => {
+            update_emails::apply(account, updates, Some(TrashRoom::default()))
+        }
         AccountOperation::ReclaimKeywords => reclaim_keywords::apply(account),
         AccountOperation::Sieve(operation) => sieve::apply(account, operation),
         AccountOperation::Contacts(operation) => contacts::apply(account, operation),

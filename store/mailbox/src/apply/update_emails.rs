@@ -9,6 +9,7 @@ use super::{
     append::require_quota,
     copy::{self, CopyQuota},
     store_flags::{self, StoreFlagsRequest},
+    trash_room::TrashRoom,
 };
 use crate::{
     AccountOperationReply, CommandRefusal, EmailUpdate, EmailsUpdated, MailboxesUpdate,
@@ -23,6 +24,7 @@ use crate::{
 pub(crate) fn apply(
     account: &mut AccountEdit<'_>,
     updates: &[EmailUpdate],
+    mut trash_room: Option<TrashRoom>,
 ) -> HandlerResult<AccountOperationReply> {
     if updates.len() > EMAIL_UPDATES_MAX {
         let text = format!("{EMAIL_UPDATES_MAX} emails in one update; name fewer at a time");
@@ -50,7 +52,7 @@ pub(crate) fn apply(
             // An email that is named twice is changed once.
             false => found.remove(&message).unwrap_or_default(),
         };
-        outcomes.push(split_refusal(update_email(account, &copies, update))?);
+        outcomes.push(split_refusal(update_email(account, &copies, update, trash_room.as_mut()))?);
     }
     Ok(AccountOperationReply::EmailsUpdated(EmailsUpdated {
         modseq: account.record.modseq,
@@ -58,7 +60,8 @@ pub(crate) fn apply(
     }))
 }
 
-fn copies_of(account: &AccountEdit<'_>, message: u64) -> HandlerResult<Vec<EmailCopy>> {
+/// Returns the copies of an email in an account whose index lists them all.
+pub(super) fn copies_of(account: &AccountEdit<'_>, message: u64) -> HandlerResult<Vec<EmailCopy>> {
     let mut reader = EmailReader::new(account.view.as_read_view(), account.id);
     Ok(match reader.fields(message)? {
         Some(email) => reader.copies(&email)?,
@@ -71,6 +74,7 @@ fn update_email(
     account: &mut AccountEdit<'_>,
     copies: &[EmailCopy],
     update: &EmailUpdate,
+    trash_room: Option<&mut TrashRoom>,
 ) -> HandlerResult<()> {
     // New copies inherit the original's flags, but must not start out marked as deleted.
     let is_deleted = |copy: &&EmailCopy| copy.entry.system.contains(SystemFlags::DELETED);
@@ -87,7 +91,7 @@ fn update_email(
         return Err(CommandRefusal::NoSuchMailbox.into());
     }
     let flags = update.flags.as_deref().unwrap_or_default();
-    require_room(account, copies, &before, &after)?;
+    require_room(account, copies, &before, &after, trash_room)?;
     require_keywords(account, copies, &after, flags)?;
 
     for mailbox in &before {
@@ -137,6 +141,7 @@ fn require_room(
     copies: &[EmailCopy],
     before: &BTreeSet<MailboxId>,
     after: &BTreeSet<MailboxId>,
+    trash_room: Option<&mut TrashRoom>,
 ) -> HandlerResult<()> {
     let mut added = 0u64;
     for mailbox in after.difference(before) {
@@ -150,7 +155,12 @@ fn require_room(
     let gone = copies.iter().filter(|copy| !after.contains(&copy.mailbox));
     let more = added.saturating_sub(gone.count() as u64);
     let size = copies.first().map_or(0, |copy| copy.entry.size);
-    require_quota(account, more, more * u64::from(size))
+    let bytes = more * u64::from(size);
+    let Some(trash_room) = trash_room else {
+        return require_quota(account, more, bytes);
+    };
+    let most_copies = || Ok(copies.len() + more as usize);
+    trash_room.require(account, after.difference(before).copied(), (more, bytes), most_copies)
 }
 
 /// Refuses if a mailbox that the email will be in cannot hold its keywords.

@@ -16,7 +16,8 @@ use mailrook_types::{
 };
 
 pub const ACCOUNTS: u64 = 3;
-pub const NAMES: [&str; 9] = ["INBOX", "a", "a/b", "a/b/c", "b", "b/a", "INBOX/x", "c/d", "d"];
+pub const NAMES: [&str; 12] =
+    ["INBOX", "a", "a/b", "a/b/c", "b", "b/a", "INBOX/x", "c/d", "d", "Trash", "Trash/a", "junk"];
 const KEYWORDS: [&str; 4] = ["$Junk", "Work", "WORK", "later"];
 pub const BODIES: u8 = 6;
 pub const TABLES: u16 = 2;
@@ -436,8 +437,12 @@ fn change(now: i64, dice: &mut Dice<'_>) -> AccountOperation {
         }),
         2 if dice.roll(6) == 0 => AccountOperation::Account(AccountAdminOperation::Delete),
         2 => AccountOperation::Account(AccountAdminOperation::SetQuota(dice.quota())),
+        3 if dice.roll(2) == 0 => AccountOperation::CreateMailboxWithUses(dice.new_mailbox()),
         3 => AccountOperation::CreateMailbox(dice.new_mailbox()),
         4 => AccountOperation::DeleteMailbox(dice.name()),
+        5 if dice.roll(2) == 0 => {
+            AccountOperation::RenameMailboxWithUses { from: dice.name(), to: dice.name() }
+        }
         5 => AccountOperation::RenameMailbox { from: dice.name(), to: dice.name() },
         6 => AccountOperation::Subscribe { name: dice.name(), subscribed: dice.roll(2) == 0 },
         7..=11 => AccountOperation::Append(AppendBatch {
@@ -461,6 +466,11 @@ fn change(now: i64, dice: &mut Dice<'_>) -> AccountOperation {
             unchanged_since: (dice.roll(3) == 0).then(|| ModSeq(dice.roll(30))),
             update: dice.one(&[FlagUpdate::Replace, FlagUpdate::Add, FlagUpdate::Remove]),
             flags: dice.flags(),
+        },
+        15 if dice.roll(2) == 0 => AccountOperation::CopyWithAnyTrashRoom {
+            mailbox: dice.mailbox(),
+            uids: dice.uids(),
+            to: dice.mailbox_ref(),
         },
         15..=17 => AccountOperation::Copy {
             mailbox: dice.mailbox(),

@@ -10,6 +10,7 @@ mod moving;
 mod reference;
 mod reply_caches;
 mod slots;
+mod trash;
 
 use mailrook_kv::{
     KvStore, KvWriteBatch, MemorySnapshot, MemoryStore, ReadView, StateMachine, WriteOverlay,

@@ -203,6 +203,13 @@ impl Reference {
                     .copy(now, mailbox.0, |uid| uids.contains(uid), to, *remove_originals)
                     .map(AccountOperationReply::Copied)
             }
+            AccountOperation::CreateMailboxWithUses(new) => account.create_with_uses(now, new),
+            AccountOperation::RenameMailboxWithUses { from, to } => {
+                account.rename_with_uses(now, from, to)
+            }
+            AccountOperation::CopyWithAnyTrashRoom { mailbox, uids, to } => {
+                account.copy_with_trash_room(now, *mailbox, uids, to)
+            }
             AccountOperation::CopyWithTrashRoom { .. } => panic!("the model's clients have MOVE"),
             AccountOperation::SetAcl { .. } => panic!("nobody shares in the model"),
             AccountOperation::Expunge { mailbox, uids } => {
@@ -232,6 +239,7 @@ impl Reference {
             | AccountOperation::RestoreMessages { .. }
             | AccountOperation::RestoreNumbers { .. }
             | AccountOperation::UpdateEmails(_)
+            | AccountOperation::UpdateEmailsWithTrashRoom(_)
             | AccountOperation::IndexEmails(_)
             | AccountOperation::ReclaimKeywords
             | AccountOperation::Sieve(_)

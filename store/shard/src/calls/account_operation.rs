@@ -18,9 +18,9 @@ use crate::{
 calls! {
     AccountOperation => AccountOperationReply;
 
-    /// Creates a mailbox.
+    /// Creates a mailbox. Under a default name, it or its parent takes that special use if it is free.
     pub fn create_mailbox(mailbox: NewMailbox) -> MailboxId {
-        AccountOperation::CreateMailbox(mailbox);
+        AccountOperation::CreateMailboxWithUses(mailbox);
         AccountOperationReply::Created(id) => id,
     }
 
@@ -30,9 +30,9 @@ calls! {
         AccountOperationReply::Done => (),
     }
 
-    /// Renames a mailbox with its children.
+    /// Renames a mailbox with its children. Special uses end below a trash, and follow default names.
     pub fn rename_mailbox(from: MailboxName, to: MailboxName) -> () {
-        AccountOperation::RenameMailbox { from, to };
+        AccountOperation::RenameMailboxWithUses { from, to };
         AccountOperationReply::Done => (),
     }
 
@@ -124,9 +124,9 @@ calls! {
         AccountOperationReply::Copied(copied) => copied,
     }
 
-    /// Copies messages, and may exceed the quota if the target is the trash.
+    /// Copies messages, and may exceed the quota if the target is a trash.
     pub fn copy_with_trash_room(mailbox: MailboxId, uids: UidSet, to: MailboxRef) -> CopyResult {
-        AccountOperation::CopyWithTrashRoom { mailbox, uids, to };
+        AccountOperation::CopyWithAnyTrashRoom { mailbox, uids, to };
         AccountOperationReply::Copied(copied) => copied,
     }
 
@@ -144,7 +144,7 @@ calls! {
 
     /// Changes emails by ID.
     pub fn update_emails(updates: Vec<EmailUpdate>) -> EmailsUpdated {
-        AccountOperation::UpdateEmails(updates);
+        AccountOperation::UpdateEmailsWithTrashRoom(updates);
         AccountOperationReply::EmailsUpdated(updated) => updated,
     }
 

@@ -71,6 +71,7 @@ pub(crate) async fn set(
         tree,
         created: HashMap::new(),
         releasing_role: HashSet::new(),
+        has_renamed: false,
         steps: 0,
     };
     let mut response = SetResponse::new(set.account_id, None, String::new());
@@ -110,8 +111,15 @@ pub(crate) async fn set(
         }
     }
     response.new_state = setter.new_state().await?;
-    // Omit the old state after a concurrent change, so that the client fetches the changes.
-    let is_alone = is_successor(&old_state, &response.new_state, setter.steps);
+    let roles = setter.roles_changed_by_renames().await?;
+    // Omit the old state after other changes, so that the client fetches them.
+    let is_alone = roles.is_empty() && is_successor(&old_state, &response.new_state, setter.steps);
+    for (id, role) in roles {
+        // RFC 8620 §5.3: return the properties that the server has changed.
+        if let Some(told) = response.updated.get_mut(&id) {
+            *told = Some(Map::from_iter([("role".to_owned(), json!(role))]));
+        }
+    }
     response.old_state = is_alone.then_some(old_state);
     Ok(vec![Invocation::reply("Mailbox/set", &response)])
 }
@@ -128,6 +136,7 @@ struct MailboxSetter<'a> {
     created: HashMap<MailboxId, (MailboxName, Rights)>,
     /// Mailboxes whose role this call changes, so that another mailbox may claim the role first.
     releasing_role: HashSet<MailboxId>,
+    has_renamed: bool,
     /// Number of MODSEQ increments that the changes caused.
     steps: u64,
 }
@@ -174,6 +183,18 @@ impl MailboxSetter<'_> {
             Some(view) => Ok(self.account.guest_mailboxes(view).await?.0),
             None => self.account.state().await,
         }
+    }
+
+    /// Reads the roles that the store has ended below a trash, or assigned under a default name.
+    async fn roles_changed_by_renames(&self) -> Result<Vec<(Id, Option<String>)>, MethodError> {
+        if !self.has_renamed {
+            return Ok(Vec::new());
+        }
+        let expected: HashMap<_, _> =
+            self.tree.nodes.iter().map(|node| (node.id(), node.role())).collect();
+        let mut nodes = self.account.mailboxes().await?.1.nodes;
+        nodes.retain(|node| expected.get(&node.id()).is_some_and(|role| *role != node.role()));
+        Ok(nodes.iter().map(|node| (mailbox_id(node.id()), node.role())).collect())
     }
 
     fn note_released_roles(
@@ -288,9 +309,13 @@ impl MailboxSetter<'_> {
             }
         }
         if name != node.info.name {
+            if let Err(error) = self.mark(node.id(), name.default_use()).await {
+                return Ok(Err(error));
+            }
             if let Err(error) = self.rename(&node.info.name, &name).await? {
                 return Ok(Err(error));
             }
+            self.has_renamed = true;
             if let Some(moved) = self.tree.find_mut(node.id()) {
                 moved.parent = input.parent.unwrap_or(node.parent);
                 moved.name = input.name.unwrap_or_else(|| node.name.clone());
@@ -375,17 +400,27 @@ impl MailboxSetter<'_> {
         }
     }
 
+    /// Keeps a mailbox's old mail from expiring at once if it becomes Trash or Junk.
+    async fn mark(
+        &self,
+        mailbox: MailboxId,
+        special_use: Option<SpecialUse>,
+    ) -> Result<(), SetError> {
+        let Some(sharing) = &self.methods.sharing else {
+            return Ok(());
+        };
+        let change = SpecialUseChange { account: self.account.id, mailbox };
+        let marked = change.mark(&*self.methods.store, &*sharing.tables, special_use);
+        marked.await.map_err(store_set_error)
+    }
+
     async fn set_special_use(
         &mut self,
         mailbox: MailboxId,
         special_use: Option<SpecialUse>,
     ) -> Outcome<()> {
-        if let Some(sharing) = &self.methods.sharing {
-            let change = SpecialUseChange { account: self.account.id, mailbox };
-            let marked = change.mark(&*self.methods.store, &*sharing.tables, special_use);
-            if let Err(error) = marked.await {
-                return Ok(Err(store_set_error(error)));
-            }
+        if let Err(error) = self.mark(mailbox, special_use).await {
+            return Ok(Err(error));
         }
         let operation = account_operation::set_special_use(mailbox, special_use);
         if let Err(error) = self.execute(operation).await? {

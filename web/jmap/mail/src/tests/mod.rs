@@ -11,5 +11,6 @@ mod rfc_examples;
 mod rig;
 mod sharing;
 mod snippets;
+mod trash;
 
 pub(crate) use rig::{MESSAGE_BYTES_MAX, Rig};

@@ -15,7 +15,7 @@ use crate::{
         input::MailboxInput,
         share_with::{SHARE_WITH, take_share_patch},
         sort_order::default_sort_order,
-        tree::role_of,
+        tree::{MailboxNode, role_of},
     },
 };
 
@@ -79,10 +79,15 @@ impl MailboxSetter<'_> {
             told.insert(SHARE_WITH.to_owned(), self.read_share_with(id).await?);
         }
         // RFC 8620 §5.3: also return the defaults of omitted properties.
-        let role = new.special_use.map(role_of);
+        let mut role = new.special_use.map(role_of);
+        if new.name.default_use().is_some() {
+            // The store may have assigned the role of that name.
+            self.account.refresh().await?;
+            role = self.account.mailboxes().await?.1.find(id).and_then(MailboxNode::role);
+        }
         for (name, default) in [
             ("parentId", Value::Null),
-            ("role", Value::Null),
+            ("role", json!(role)),
             ("sortOrder", json!(default_sort_order(role.as_deref()))),
             ("isSubscribed", json!(new.subscribed)),
         ] {
