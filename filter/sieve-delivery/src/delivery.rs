@@ -1,6 +1,7 @@
 //! Delivery loop: runs the scripts and sends their actions to the shard. Repeats for recipients
 //! whose shard reports that the run relied on stale cached state.
 
+mod default_mailboxes;
 pub(crate) mod external;
 
 use std::{
@@ -142,6 +143,8 @@ pub(crate) struct Knowledge {
     /// Tracking IDs that the current attempt depends on.
     pub(crate) assumed: BTreeMap<TrackingId, bool>,
     pub(crate) missing_mailboxes: BTreeSet<MailboxName>,
+    /// True once the missing mailboxes under default names were created.
+    has_created_defaults: bool,
     attempts: u32,
     outcome: Option<Result<DeliveryOutcome, StoreError>>,
 }
@@ -338,12 +341,12 @@ impl SieveDelivery {
         sent: Vec<PlannedRecipient<'_, '_>>,
     ) {
         let (mut copies, mut actions) = (Vec::new(), Vec::new());
-        for (attempt, _, plan) in &sent {
+        for (attempt, knowledge, plan) in &sent {
             copies.push(match plan {
                 Some(plan) => plan.adjust(attempt.copy),
                 None => attempt.copy.clone(),
             });
-            actions.push(plan.as_ref().map(|plan| plan.actions.clone()));
+            actions.push(plan.as_ref().map(|plan| knowledge.actions_to_send(plan)));
         }
         let confirmed_acks = mem::take(&mut request.confirmed_acks);
         let delivery =
@@ -357,6 +360,10 @@ impl SieveDelivery {
             let missing = || Err(StoreError::Internal("a delivery result is missing".to_owned()));
             let outcome = outcomes.next().unwrap_or_else(missing);
             attempt.learn(knowledge, plan.as_deref(), outcome);
+            if let Some(plan) = plan.as_deref().filter(|_| !knowledge.missing_mailboxes.is_empty())
+            {
+                Box::pin(attempt.create_defaults(sequence, knowledge, plan)).await;
+            }
         }
     }
 }

@@ -27,8 +27,7 @@ use mailrook_store_api::{
 };
 use mailrook_trace::note_for;
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxName, RecipientDelimiters, SpecialUse, Timestamp,
-    message_memory::message_peak,
+    Address, Domain, Flags, RecipientDelimiters, Timestamp, message_memory::message_peak,
 };
 
 use self::{
@@ -46,6 +45,7 @@ use crate::{
     body::unreadable_body_result,
     delivery_confirmation,
     forwarder::Forwarder,
+    junk_mailbox::junk_mailbox_name,
     queued_provenance::{incoming_mail, provenance},
 };
 
@@ -313,7 +313,7 @@ impl LocalTransport {
         if provenance(envelope).is_junk {
             // Spam that was queued for a back end names no mailbox.
             for copy in recipients.iter_mut().filter(|copy| copy.mailbox.is_none()) {
-                copy.mailbox = self.junk_mailbox(copy.account).await;
+                copy.mailbox = junk_mailbox_name(&*self.mailstore, copy.account).await;
             }
         }
         // The mailbox may already have the message, if a response was lost or the client retried.
@@ -382,14 +382,6 @@ impl LocalTransport {
         }
         let convert = if is_forward { to_forward_result } else { to_delivery_result };
         Ok(results.into_iter().map(convert).collect())
-    }
-
-    /// Name of an account's Junk mailbox; `None` if it has none, or cannot be read.
-    async fn junk_mailbox(&self, account: AccountId) -> Option<MailboxName> {
-        let list = self.mailstore.mailboxes(account).await.ok()??;
-        let mut mailboxes = list.mailboxes.into_iter();
-        let junk = mailboxes.find(|mailbox| mailbox.special_use == Some(SpecialUse::Junk));
-        junk.map(|mailbox| mailbox.name)
     }
 
     /// Reads and prepares the message once memory is available.

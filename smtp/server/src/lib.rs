@@ -31,7 +31,6 @@ mod guarded_filter;
 mod header_addresses;
 mod input_buffer;
 mod journal;
-mod junk_mailbox;
 mod mail_log;
 mod message_buffer;
 mod message_preparation;

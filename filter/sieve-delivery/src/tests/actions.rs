@@ -6,9 +6,12 @@ use mailrook_sieve_store::{ScriptRef, SieveConfig};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::MetaCommand,
-    shard::{CommandRefusal, DeliveryOutcome, MailboxRef, SenderStatus, SieveDeliveryRefusal},
+    shard::{
+        AccountOperation, CommandRefusal, DeliveryOutcome, MailboxRef, SenderStatus,
+        SieveDeliveryRefusal,
+    },
 };
-use mailrook_types::{MailboxName, ReversePath, ShardId, Uid, UidSet};
+use mailrook_types::{MailboxName, ReversePath, ShardId, SpecialUse, Uid, UidSet};
 
 use super::rig::{A, B, Mail, Rig, SENDER, address, mail};
 
@@ -31,6 +34,24 @@ async fn steady_deliveries_need_one_request_and_see_changes_at_once() {
     assert_eq!(rig.count(A, "Archive").await, 2);
     assert_eq!(rig.count(A, "INBOX").await, 1);
     assert_eq!(node.metrics().discarded.load(Relaxed), 1);
+}
+
+#[tokio::test]
+async fn mailbox_created_under_a_default_name_gets_its_special_use() {
+    let rig = Rig::new().await;
+    let (node, store, account) = (rig.node(), rig.mailstore(), rig.id(A).await);
+    rig.script(A, r#"fileinto :create "Archive/2026";"#).await;
+    let mut sequence = store.open_operation_sequence().await.unwrap();
+    let delete = AccountOperation::DeleteMailbox(MailboxName::parse("Archive").unwrap());
+    store.execute_operation(&mut sequence, account, delete).await.unwrap().unwrap();
+    rig.deliver(&node, &mail(1)).await;
+    assert_eq!((rig.count(A, "Archive/2026").await, rig.count(A, "INBOX").await), (1, 0));
+    let list = rig.mailstore().mailboxes(account).await.unwrap().unwrap().mailboxes;
+    let archive = list.iter().find(|it| it.name.as_str() == "Archive").unwrap();
+    assert_eq!(archive.special_use, Some(SpecialUse::Archive));
+    let reruns = node.metrics().reruns.load(Relaxed);
+    rig.deliver(&node, &mail(2)).await;
+    assert_eq!(node.metrics().reruns.load(Relaxed), reruns);
 }
 
 #[tokio::test]

@@ -6,10 +6,13 @@ use bytes::Bytes;
 use mailrook_store_api::{
     MailstoreCalls, OutgoingMessage,
     meta::{MetaCommand, MetaReply, NewAccount},
-    shard::{JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, shard_query},
+    shard::{
+        JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, account_operation,
+        shard_query,
+    },
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{ReversePath, ShardId, StoreClientId};
+use mailrook_types::{AccountId, MailboxName, ReversePath, ShardId, StoreClientId};
 use tokio::time::{Instant, sleep};
 
 use super::*;
@@ -120,6 +123,26 @@ async fn each_mailbox_gets_one_copy() {
     for name in ["sender@example.test", "user@example.test"] {
         assert_eq!(messages(&twin, name).await, 1, "{name}");
     }
+}
+
+#[tokio::test]
+async fn queued_spam_gets_a_new_junk_after_that_was_moved_to_the_trash() {
+    let twin = twin().await;
+    let account = twin.account_by_address(&address("user@example.test")).await;
+    let account = account.unwrap().unwrap().id;
+    let name = |text| MailboxName::parse(text).unwrap();
+    let mut sequence = twin.open_operation_sequence().await.unwrap();
+    let delete = account_operation::rename_mailbox(name("Junk"), name("Trash/Junk"));
+    twin.write_account(&mut sequence, account, delete).await.unwrap().unwrap();
+    let mut spam = mail(&["user@example.test"]);
+    let provenance = MessageProvenance { is_junk: true, ..MessageProvenance::default() };
+    spam.envelope.origin = QueuedMessageOrigin::Deferred(DeduplicationKey([7; 32]), provenance);
+    twin.enqueue(spam, None, None).await.unwrap();
+    let _runner = runner(&twin);
+    until_jobs(&twin, 0).await;
+    let junk =
+        twin.read_account(account, shard_query::status(account, MailboxRef::Name(name("Junk"))));
+    assert_eq!(junk.await.unwrap().map(|status| status.messages), Some(1));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::join_all;
+use mailrook_sender::junk_mailbox_name;
 use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient, SPAM_FLAG, delivery_prefix};
 use mailrook_smtp_proto::SmtpReply;
 use mailrook_store_api::{
@@ -17,7 +18,7 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Flags, MailboxName};
 
 use super::{DeliveryContext, preparation::PreparedDelivery, sieve};
-use crate::{junk_mailbox, metrics::count, policy, server::SmtpServerState, trace::TraceInfo};
+use crate::{metrics::count, policy, server::SmtpServerState, trace::TraceInfo};
 
 /// Result of each mailbox delivery, in the order of the [`DeliveryPlan`].
 pub(crate) type CopyOutcomes = Vec<Result<DeliveryOutcome, StoreError>>;
@@ -72,7 +73,7 @@ impl DeliveryPlan {
         let copies = self.recipients.iter_mut();
         let junk = copies.filter(|copy| accounts.contains(&copy.account));
         join_all(junk.map(async |copy| {
-            let junk = junk_mailbox::junk_mailbox_name(mailstore, copy.account).await;
+            let junk = junk_mailbox_name(mailstore, copy.account).await;
             let asked = mem::replace(&mut copy.mailbox, junk);
             copy.instead_of = asked.or_else(|| Some(MailboxName::inbox()));
             copy.prefix = Bytes::from([&copy.prefix[..], SPAM_FLAG].concat());

@@ -14,7 +14,7 @@ use tracing::warn;
 
 /// Returns the name of the account's Junk mailbox, creating it if necessary. Returns `None` if it
 /// can be neither found nor created; the message is then delivered to INBOX.
-pub(crate) async fn junk_mailbox_name(
+pub async fn junk_mailbox_name(
     mailstore: &dyn Mailstore,
     account: AccountId,
 ) -> Option<MailboxName> {
