@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mailrook_types::{AccountId, Address, Domain, Timestamp, Uid};
+use mailrook_types::{AccountId, Address, BlobHash, Domain, Timestamp, Uid};
 use serde::{Deserialize, Serialize};
 
 use crate::{ForwardingInfo, PasswordScope, Secret, ShareGrantee};
@@ -32,6 +32,17 @@ pub enum RestoreStep {
         /// Last UID of the previous page.
         #[serde(default)]
         after: Option<u32>,
+    },
+    /// Like `List`, for the kept mail.
+    ListKept {
+        #[serde(default)]
+        after: Option<u32>,
+    },
+    /// Lists a page of the bodies that `message remove` has marked, in ascending order.
+    ListRemoved {
+        /// Last digest of the previous page.
+        #[serde(default)]
+        after: Option<BlobHash>,
     },
     /// Reads bodies on the account's shard, to find the damaged ones.
     FindDamaged {
@@ -178,6 +189,8 @@ impl RestoreStep {
         !matches!(
             self,
             RestoreStep::List { .. }
+                | RestoreStep::ListKept { .. }
+                | RestoreStep::ListRemoved { .. }
                 | RestoreStep::FindDamaged { .. }
                 | RestoreStep::FindRestored { .. }
                 | RestoreStep::Recipients { .. }
@@ -192,7 +205,11 @@ impl RestoreStep {
 
     /// Moves the cursor of a listing past the page in `reply`. Returns `None` if no page follows.
     pub(crate) fn advance(&mut self, reply: &RestoreReply) -> Option<()> {
-        let (RestoreStep::List { after, .. }, RestoreReply::Messages(page)) = (self, reply) else {
+        let (
+            RestoreStep::List { after, .. } | RestoreStep::ListKept { after },
+            RestoreReply::Messages(page),
+        ) = (self, reply)
+        else {
             return None;
         };
         *after = Some(page.last()?.uid);
@@ -347,6 +364,8 @@ pub enum RestoreReply {
     },
     /// Answer to a query in the store's format, in Base64.
     Access { answer: String },
+    /// Digests of bodies that are marked as removed; empty after the last page.
+    Removed(Vec<BlobHash>),
 }
 
 /// Identity of a stored message, used to detect duplicates.
@@ -361,7 +380,8 @@ pub struct StoredMessageInfo {
 }
 
 /// Header of a batch of messages to add to a mailbox. The messages follow in the store's format, so
-/// they need not be parsed or compressed again.
+/// they need not be parsed or compressed again. That format also says if they are kept mail, in which
+/// case `mailbox` is ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoreBatch {

@@ -1,6 +1,6 @@
 //! Typed calls for the steps of a restore that have a result.
 
-use mailrook_types::{Address, ReplyDecoder, calls};
+use mailrook_types::{Address, BlobHash, ReplyDecoder, calls};
 
 use crate::{
     AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredAccount,
@@ -21,6 +21,18 @@ calls! {
     pub fn list(user: Address, mailbox: String, after: Option<u32>) -> Vec<StoredMessageInfo> {
         AdminRequest::Restore { user, step: RestoreStep::List { mailbox, after } };
         AdminReply::Restored { restored: RestoreReply::Messages(messages) } => messages,
+    }
+
+    /// Lists a page of the kept mail.
+    pub fn list_kept(user: Address, after: Option<u32>) -> Vec<StoredMessageInfo> {
+        AdminRequest::Restore { user, step: RestoreStep::ListKept { after } };
+        AdminReply::Restored { restored: RestoreReply::Messages(messages) } => messages,
+    }
+
+    /// Lists a page of the bodies that are marked as removed.
+    pub fn list_removed(user: Address, after: Option<BlobHash>) -> Vec<BlobHash> {
+        AdminRequest::Restore { user, step: RestoreStep::ListRemoved { after } };
+        AdminReply::Restored { restored: RestoreReply::Removed(bodies) } => bodies,
     }
 
     /// Returns the digests of the damaged bodies among these.

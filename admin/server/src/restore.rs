@@ -17,19 +17,19 @@ use mailrook_restored_accounts::origin_setting;
 use mailrook_sharing::MailboxRecreation;
 use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
-    DirectoryCalls, PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
+    DirectoryCalls, MailstoreCalls, PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
     meta::{
         AccountRecord, Credential, MetaCommand, NewAccount, SecondFactor, TotpKey, meta_command,
     },
     shard::{
         AccountOperation, AccountOperationReply, AnnotationUpdate, AppendBatch, BodySource,
-        CommandRefusal, MailboxRef, NewMailbox, NewMessage, RestoredNumbers, SERVER_MAILBOX_ID,
-        ShardAnswer, ShardQuery,
+        CommandRefusal, KEPT_MAILBOX_ID, MailboxRef, NewMailbox, NewMessage, RestoredNumbers,
+        SERVER_MAILBOX_ID, ShardAnswer, ShardQuery, retention_call,
     },
 };
 use mailrook_types::{
-    AccountId, Address, BlobHash, Feature, MailboxName, ModSeq, SpecialUse, Timestamp, Uid, UidSet,
-    UidValidity,
+    AccountId, Address, BlobHash, Feature, MailboxId, MailboxName, ModSeq, SpecialUse, Timestamp,
+    Uid, UidSet, UidValidity,
 };
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -61,7 +61,7 @@ fn refused(refusal: CommandRefusal) -> AdminError {
     })
 }
 
-fn mailbox_name(text: &str) -> Result<MailboxName, AdminError> {
+pub(super) fn mailbox_name(text: &str) -> Result<MailboxName, AdminError> {
     let name = MailboxName::parse(text);
     name.map_err(|error| {
         AdminError::Invalid(format!("{text:?} is not a valid mailbox name: {error}"))
@@ -171,9 +171,24 @@ impl RequestHandler {
             RestoreStep::Uidls { uidls } => self.restore_uidls(account.id, uidls).await,
             RestoreStep::FindDamaged { digests } => self.find_damaged(account.id, digests).await,
             RestoreStep::List { mailbox, after } => {
-                let name = mailbox_name(&mailbox)?;
-                let messages = self.stored_messages(&account, name, after).await?;
+                let name = MailboxRef::Name(mailbox_name(&mailbox)?);
+                let messages = match self.mailstore.status(account.id, name).await? {
+                    Some(status) => self.stored_messages(&account, status.id, after).await?,
+                    None => Vec::new(),
+                };
                 restored(RestoreReply::Messages(messages))
+            }
+            RestoreStep::ListKept { after } => {
+                let messages = self.stored_messages(&account, KEPT_MAILBOX_ID, after).await?;
+                restored(RestoreReply::Messages(messages))
+            }
+            RestoreStep::ListRemoved { after } => {
+                let call = retention_call::removed(account.id, after);
+                let bodies = match self.mailstore.has_feature(Feature::KeptMail).await? {
+                    true => self.mailstore.read_account(account.id, call).await?,
+                    false => None,
+                };
+                restored(RestoreReply::Removed(bodies.unwrap_or_default()))
             }
             RestoreStep::Begin { mailbox, special_use, uid_validity, highest_modseq } => {
                 let new = NewMailbox {
@@ -365,13 +380,9 @@ impl RequestHandler {
     async fn stored_messages(
         &self,
         account: &AccountRecord,
-        mailbox: MailboxName,
+        mailbox: MailboxId,
         after: Option<u32>,
     ) -> Result<Vec<StoredMessageInfo>, AdminError> {
-        let status = self.mailstore.status(account.id, MailboxRef::Name(mailbox));
-        let Some(status) = status.await? else {
-            return Ok(Vec::new());
-        };
         let first = match after {
             Some(after) => Uid::new(after).and_then(Uid::next),
             None => Some(Uid::MIN),
@@ -381,13 +392,13 @@ impl RequestHandler {
         };
         let uids = UidSet::from_range(first..=Uid::MAX);
         let index =
-            self.mailstore.index(account.id, status.id, uids, PAGE).await?.unwrap_or_default();
+            self.mailstore.index(account.id, mailbox, uids, PAGE).await?.unwrap_or_default();
         let mut uids: UidSet = index.iter().map(|entry| entry.uid).collect();
         let mut messages = Vec::with_capacity(index.len());
         let mut index = index.into_iter().peekable();
         // A page of details may cover fewer UIDs than requested.
         while !uids.is_empty() {
-            let details = self.mailstore.details(account.id, status.id, uids.clone(), PAGE);
+            let details = self.mailstore.details(account.id, mailbox, uids.clone(), PAGE);
             let details = details.await?.unwrap_or_default();
             let Some(last) = details.last().map(|detail| detail.uid) else {
                 break;
@@ -496,19 +507,23 @@ impl RequestHandler {
         Ok(created.map(drop))
     }
 
-    /// Adds messages to a mailbox. `octets` is an encoded [`AppendBatch`].
+    /// Adds messages to a mailbox, or as kept mail. `octets` is an encoded [`AppendBatch`].
     pub(super) async fn restore_messages(&self, batch: RestoreBatch, octets: Bytes) -> AdminResult {
         if batch.queue {
             return restored(RestoreReply::Policy(Box::pin(self.restore_queued(octets)).await?));
         }
         let account = self.known_account(&batch.user).await?;
-        let mailbox = match batch.repair {
+        let mut mailbox = match batch.repair {
             true => MailboxRef::REPAIR_ONLY,
             false => MailboxRef::Name(mailbox_name(&batch.mailbox)?),
         };
         let internal = |error: JoinError| AdminError::Internal(error.to_string());
         let parts = spawn_blocking(move || split_for_commands(&batch.uids, &octets));
-        let parts = parts.await.map_err(internal)??;
+        let (target, parts) = parts.await.map_err(internal)??;
+        if matches!(target, MailboxRef::Kept { .. }) {
+            self.mailstore.require(Feature::KeptMail).await??;
+            mailbox = target;
+        }
         let prepared = parts.into_iter().map(|part| spawn_blocking(move || prepare(part)));
         // Validate the next messages while the previous ones are being committed.
         let mut prepared = stream::iter(prepared).buffered(PREPARED_AT_ONCE);
@@ -553,12 +568,15 @@ fn zero(what: &str) -> AdminError {
 /// A message of a batch, with its original UID.
 type StoredMessage = (Uid, NewMessage);
 
-/// Reads a batch, and splits it into parts of [`COMMAND_BYTES`] or a single message.
-fn split_for_commands(uids: &[u32], octets: &[u8]) -> Result<Vec<Vec<StoredMessage>>, AdminError> {
+/// Reads a batch, and returns its target with parts of [`COMMAND_BYTES`] or a single message.
+fn split_for_commands(
+    uids: &[u32],
+    octets: &[u8],
+) -> Result<(MailboxRef, Vec<Vec<StoredMessage>>), AdminError> {
     let invalid =
         |error: &dyn Display| AdminError::Invalid(format!("invalid message batch: {error}"));
-    let messages = AppendBatch::decode(octets).map_err(|error| invalid(&error))?;
-    let messages = messages.messages;
+    let AppendBatch { mailbox, messages } =
+        AppendBatch::decode(octets).map_err(|error| invalid(&error))?;
     if messages.len() != uids.len() {
         let text = format!("the batch has {} messages but {} UIDs", messages.len(), uids.len());
         return Err(invalid(&text));
@@ -577,7 +595,7 @@ fn split_for_commands(uids: &[u32], octets: &[u8]) -> Result<Vec<Vec<StoredMessa
             }
         }
     }
-    Ok(parts)
+    Ok((mailbox, parts))
 }
 
 fn stored_len(message: &NewMessage) -> usize {

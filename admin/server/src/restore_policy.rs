@@ -2,9 +2,11 @@
 
 use mailrook_admin_api::{PolicyState, RestoredPolicy, RestoredSubject};
 use mailrook_policies as policies;
+use mailrook_retention::apply_retention;
 use mailrook_store_api::meta::{
     PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject,
 };
+use mailrook_types::Feature;
 
 use super::request_handler::{AdminError, RequestHandler};
 
@@ -38,8 +40,18 @@ impl RequestHandler {
             None if !add => return Ok(PolicyState::Missing),
             None => {}
         }
+        let (kind, owner) = (key.kind, key.owner.clone());
         let change = PolicyChange { key, version_before: Some(0), value: Some(value) };
         policies::change(&*self.directory, vec![change]).await??;
+        if kind == PolicyKind::LEGAL_HOLD {
+            Box::pin(self.enforce_legal_hold(&owner)).await?;
+        }
+        // A domain gets its ages before its accounts, which are created with their retention.
+        if let (PolicyKind::AUTOEXPUNGE, PolicySubject::Account(id)) = (kind, owner)
+            && self.mailstore.has_feature(Feature::KeptMail).await?
+        {
+            Box::pin(apply_retention(&*self.directory, &*self.mailstore, id)).await?;
+        }
         Ok(PolicyState::Restored)
     }
 

@@ -1,14 +1,16 @@
 //! Mail that comes back from a backup.
 
 use mailrook_admin_api::{
-    AdminClientError, AdminReply, AdminRequest, PolicyState, RestoreBatch, RestoreReply,
-    RestoreStep, RestoredSetting,
+    AdminClientError, AdminReply, AdminRequest, MessageRequest, PolicyState, RestoreBatch,
+    RestoreReply, RestoreStep, RestoredPolicy, RestoredSetting, RestoredSubject, Secret,
+    restore_calls,
 };
 use mailrook_disablement::Disablement;
 use mailrook_restored_accounts::current_account;
 use mailrook_store_api::{
-    AccountDirectory as _, PreparedMessage,
-    shard::{AppendBatch, BodySource, MailboxRef, NewMessage},
+    AccountDirectory as _, MailstoreCalls as _, PreparedMessage,
+    meta::PolicyKind,
+    shard::{AppendBatch, BodySource, MailboxRef, NewMessage, retention_call},
 };
 use mailrook_types::{Address, Flags, MailboxName, SystemFlags, Timestamp};
 use serde_json::json;
@@ -106,6 +108,53 @@ async fn a_mailbox_that_was_gone_comes_back_with_its_numbers() {
     let old = old.iter().find(|mailbox| mailbox["name"] == "Old").unwrap();
     assert_eq!((&old["subscribed"], &old["messages"]), (&json!(true), &json!(3)));
     assert_eq!(old["unseen"], 0);
+}
+
+#[tokio::test]
+async fn kept_mail_and_its_legal_hold_return_outside_all_folders() {
+    let server = with_account().await;
+    let user = Address::parse(USER).unwrap();
+    let restore_policy = |kind: PolicyKind, value: &str| RestoreStep::Policy {
+        policy: Box::new(RestoredPolicy {
+            kind: kind.0,
+            owner: RestoredSubject::Account(user.clone()),
+            target: None,
+            name: String::new(),
+            value: Secret::new(value.to_owned()),
+        }),
+        add: true,
+    };
+    for (kind, value, state) in [
+        (PolicyKind::AUTOEXPUNGE, r#"{"keep_deleted_days":30}"#, PolicyState::Restored),
+        (PolicyKind::LEGAL_HOLD, r#"{"reason":"case"}"#, PolicyState::Restored),
+        (PolicyKind::AUTOEXPUNGE, r#"{"keep_deleted_days":0}"#, PolicyState::Changed),
+    ] {
+        assert_eq!(step(&server, restore_policy(kind, value)).await, RestoreReply::Policy(state));
+    }
+    let prepared = PreparedMessage::new(MESSAGE).unwrap();
+    let message = NewMessage {
+        body: prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec())),
+        prefix: Vec::new(),
+        internal_date: Timestamp(0),
+        flags: Flags::default(),
+    };
+    let mailbox = MailboxRef::Kept { folder: MailboxName::parse("Old").unwrap(), is_draft: false };
+    let messages = AppendBatch { mailbox, messages: vec![message] }.encode();
+    let (mailbox, uids) = ("INBOX".to_owned(), vec![7]);
+    let batch = RestoreBatch { user: user.clone(), mailbox, uids, repair: false, queue: false };
+    server.client.restore(batch.request_body(&messages)).await.unwrap();
+
+    let id = server.twin.account_by_address(&user).await.unwrap().unwrap().id;
+    let state = server.twin.read_account(id, retention_call::state(id)).await.unwrap().unwrap();
+    assert!(state.retention.keeps_deleted && state.retention.has_legal_hold);
+    let kept = server.client.collect(restore_calls::list_kept(user.clone(), None)).await.unwrap();
+    let digests = Vec::from_iter(kept.into_iter().map(|message| message.digest));
+    assert_eq!(digests, [prepared.hash().to_string()]);
+    let inbox = RestoreStep::List { mailbox: "INBOX".to_owned(), after: None };
+    assert_eq!(step(&server, inbox).await, RestoreReply::Messages(Vec::new()));
+    server.client.send(MessageRequest::mark_removed(user, digests)).await.unwrap();
+    let removed = step(&server, RestoreStep::ListRemoved { after: None }).await;
+    assert_eq!(removed, RestoreReply::Removed(vec![prepared.hash()]));
 }
 
 #[tokio::test]
