@@ -35,9 +35,12 @@ use super::{
 const POSTMASTER_NOTE: &str =
     "If it received postmaster@ without an alias, add that address with `mailrook alias add`.";
 
-/// Policies that an account gets before it can log in or forward mail, and before its scripts.
-const RESTRICTIONS: [PolicyKind; 7] = [
+/// Policies that an account gets before it can log in or forward mail, and before its scripts. They
+/// also precede its kept mail, which the sweep would otherwise end.
+const RESTRICTIONS: [PolicyKind; 9] = [
+    PolicyKind::AUTOEXPUNGE,
     PolicyKind::DISABLEMENT,
+    PolicyKind::LEGAL_HOLD,
     PolicyKind::PASSWORD_SETTERS,
     PolicyKind::RULE,
     PolicyKind::SCRIPT_NAMES,
@@ -213,6 +216,7 @@ impl AccountRestore<'_> {
             }
             let address = destination.unwrap_or(&record.address);
             let shares = PastShares::load(self, record, address)?;
+            let removed = &self.removed_bodies((record, state), destination)?;
             let mut target = match is_staged {
                 true => LiveAccount::stage(self.directory, self.live, record, self.server)?,
                 false => LiveAccount::new(address.clone(), self.server),
@@ -245,10 +249,11 @@ impl AccountRestore<'_> {
                     report.notes.push(POSTMASTER_NOTE.to_owned());
                 }
             }
-            let transfer = MailTransfer {
+            let mut transfer = MailTransfer {
                 restore: self,
                 state,
                 shares,
+                removed,
                 target: &mut target,
                 is_staged,
                 is_recreated,
@@ -258,7 +263,15 @@ impl AccountRestore<'_> {
             let mut result = transfer.run(&had, present);
             if is_staged {
                 result = result.and_then(|()| self.recreated.begin(Object::Account(record)));
-                result = result.and_then(|()| self.restrict(record, &target.address, &mut report));
+                let staged = &transfer.target.address;
+                result = result.and_then(|()| self.restrict(record, staged, transfer.report));
+            }
+            if is_in_place && !self.live.has_original(record) {
+                result = result.and_then(|()| {
+                    let mut kept = state.mail_to_keep(false, removed, &[])?;
+                    kept.retain(|_| self.selection.is_everything());
+                    transfer.restore_kept(kept, destination.is_none())
+                });
             }
             let sieve = SieveTransfer {
                 restore: self,

@@ -3,11 +3,14 @@
 use std::ops::ControlFlow;
 
 use mailrook_cluster::{ImportPosition, ImportedEntry};
-use mailrook_kv::{ApplyError, KvError, StateMachine, StateView};
-use mailrook_mailbox::{AccountReplay, ShardStateMachine, begin_partial_replay};
+use mailrook_kv::{ApplyError, KvError, ReadView, StateMachine, StateView, WriteOverlay};
+use mailrook_mailbox::{AccountReplay, ShardStateMachine, begin_partial_replay, finish_purges};
 use mailrook_store_api::{
     default_mailboxes,
-    shard::{AccountAdminOperation, AccountOperation, QuotaLimit, ShardCommand, ShardReply},
+    shard::{
+        AccountAdminOperation, AccountOperation, QuotaLimit, ShardCommand, ShardReply,
+        retention_call,
+    },
 };
 use mailrook_types::{AccountId, ShardId, Timestamp};
 
@@ -76,6 +79,7 @@ pub(super) fn replay_account(
         }
     }
     replay.outcome.last_move = LastMove::unfence(view, account, replay.position.time_ms)?;
+    replay.finish_purges(view)?;
     Ok(replay.outcome)
 }
 
@@ -132,11 +136,14 @@ impl Replay<'_> {
                 let is_watched = self.deleted_since.is_some_and(|since| since <= time);
                 match command {
                     ShardCommand::Account(command)
-                        if is_watched
+                        if self.deleted_since.is_some()
                             && command.account == self.account
                             && matches!(reply, ShardReply::Account(Ok(_))) =>
                     {
-                        self.outcome.deletions.record(&*view, command, &writes, time)?;
+                        self.outcome.deletions.record_rename(&*view, command)?;
+                        if is_watched {
+                            self.outcome.deletions.record(&*view, command, &writes, time)?;
+                        }
                     }
                     ShardCommand::MoveAccount(command)
                         if is_watched
@@ -163,6 +170,24 @@ impl Replay<'_> {
             }
             None => Ok(()),
         }
+    }
+
+    /// Turns the latest deletions into kept mail, which the ticks did on the server.
+    fn finish_purges(&mut self, view: &mut StateView<'_>) -> Result<(), RestoreError> {
+        let (account, time_ms) = (self.account, self.position.time_ms);
+        let state = offline_commands::read_shard(&*view, time_ms, retention_call::state(account));
+        if !matches!(state, Ok(Some(state)) if state.version > 0) {
+            return Ok(());
+        }
+        let mut purged = WriteOverlay::new(&*view as &dyn ReadView);
+        match finish_purges(&mut purged, time_ms, account).map(|()| purged.into_batch()) {
+            Ok(writes) => offline_commands::commit(view, writes),
+            Err(KvError::Damaged(cause)) => {
+                self.outcome.problems.push(format!("kept mail may be missing: {cause}"));
+            }
+            Err(error) => return Err(self.base.explain(error)),
+        }
+        Ok(())
     }
 
     /// Switches to replaying only commands that add data, after a gap in the log.

@@ -30,8 +30,8 @@ pub(super) struct AccountReport {
     /// Number of backed-up messages that match the selection, including those the account still
     /// has.
     pub(super) selected: usize,
-    /// True if the restore creates the account, or any of its mailboxes, contacts or Sieve scripts,
-    /// or has damaged bodies to replace.
+    /// True if the restore creates the account, or any of its mailboxes, kept mail, contacts or Sieve
+    /// scripts, or has damaged bodies to replace.
     pub(super) creates: bool,
     /// Times of the first and the last deletion, with `--deleted-since`.
     pub(super) deletions: Option<(Timestamp, Timestamp)>,
@@ -39,6 +39,8 @@ pub(super) struct AccountReport {
     pub(super) notes: Vec<String>,
     /// Notes about shares, which the admin console shows too.
     pub(super) share_notes: Vec<String>,
+    /// Notes about the messages that are not restored because an administrator has removed them.
+    pub(super) skipped: Vec<String>,
     /// References that a recreated account is still to get.
     pub(super) references: Option<References>,
     pub(super) losses: Vec<String>,
@@ -56,6 +58,7 @@ impl AccountReport {
             deletions: None,
             notes: Vec::new(),
             share_notes: Vec::new(),
+            skipped: Vec::new(),
             references: None,
             losses: Vec::new(),
         }

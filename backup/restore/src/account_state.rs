@@ -1,6 +1,7 @@
 //! State of an account at a point in time, rebuilt offline from a backup.
 
 use std::{
+    cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
 };
@@ -20,10 +21,10 @@ use mailrook_store_api::{
         meta_query,
     },
     shard::{
-        AclEntry, Annotation, BodyChunk, BodySource, ContactsPage, ContactsQuery, MailboxInfo,
-        MailboxList, MailboxRef, MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody,
-        ScriptSelection, ShardAnswer, ShardQuery, ShardQueryCall, SieveSnapshot, StoredUidl,
-        adoption_query, shard_query,
+        AclEntry, Annotation, BodyChunk, BodySource, ContactsPage, ContactsQuery, KEPT_MAILBOX_ID,
+        MailboxInfo, MailboxList, MailboxRef, MessageDetail, MessageIndexEntry, NewMessage,
+        NewMessageBody, ScriptSelection, ShardAnswer, ShardQuery, ShardQueryCall, SieveSnapshot,
+        StoredUidl, adoption_query, shard_query,
     },
 };
 use mailrook_types::{
@@ -39,6 +40,7 @@ use super::{
     log_replay::{LogGap, visit_until_gap},
     losses::Losses,
     removed_accounts::RemovedAccount,
+    removed_mail::LastRecords,
     shard_view::{BackupView, LoadedRecords},
     source::{GroupSource, newest_readable},
 };
@@ -47,7 +49,7 @@ use super::{
 const TEXT_CHARS_MAX: usize = 60;
 
 /// Messages per query page.
-const PAGE: u32 = 1_000;
+pub(super) const PAGE: u32 = 1_000;
 
 /// Uncompressed bytes of message bodies to read ahead. The bodies of all accounts in a shard are
 /// interleaved in the packs, so a few large reads transfer less than many small ones.
@@ -66,12 +68,15 @@ pub(super) struct DirectoryState<'a> {
     pub(super) gap: Option<LogGap>,
     /// Accounts that were removed after the snapshot, in order.
     pub(super) removals: Vec<RemovedAccount>,
+    /// Accounts in the later backups, which are read once for a whole domain.
+    pub(super) last_records: OnceCell<LastRecords>,
 }
 
 impl<'a> DirectoryState<'a> {
     /// Wraps a directory that is already restored.
     pub(super) fn of_view(view: &'a dyn ReadView) -> DirectoryState<'a> {
-        DirectoryState { view, source: None, gap: None, removals: Vec::new() }
+        let last_records = OnceCell::new();
+        DirectoryState { view, source: None, gap: None, removals: Vec::new(), last_records }
     }
 
     /// Rebuilds the account directory from the backup, and passes it to `read`. Fails on any
@@ -132,7 +137,12 @@ impl<'a> DirectoryState<'a> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        read(&DirectoryState { view: &view, source: Some(source), gap, removals })
+        read(&DirectoryState {
+            source: Some(source),
+            gap,
+            removals,
+            ..DirectoryState::of_view(&view)
+        })
     }
 
     /// True if no part of the directory is intact.
@@ -249,10 +259,12 @@ impl PastMessage {
     /// Formats the report line for a message whose body is lost.
     pub(super) fn loss_text(&self, mailbox: &MailboxInfo) -> String {
         let (from, subject) = self.sender_and_subject();
+        let place = match mailbox.status.id == KEPT_MAILBOX_ID {
+            true => format!("kept message from {}", mailbox.name),
+            false => format!("message in {}, UID {}", mailbox.name, self.entry.uid),
+        };
         format!(
-            "message in {}, UID {}, received {}, from {:?}, subject {:?}",
-            mailbox.name,
-            self.entry.uid,
+            "{place}, received {}, from {:?}, subject {:?}",
             self.entry.internal_date.rfc3339(),
             abbreviated(&from),
             abbreviated(&subject)
@@ -298,7 +310,7 @@ pub(super) struct AccountState<'a> {
     view: &'a dyn ReadView,
     /// Backup underlying the view, if any.
     base: Option<&'a BackupView<'a>>,
-    account: AccountId,
+    pub(super) account: AccountId,
     pub(super) replay: ReplayOutcome,
 }
 
@@ -407,12 +419,15 @@ impl<'a> AccountState<'a> {
         }
     }
 
-    fn read<T>(&self, call: ShardQueryCall<T>) -> Result<T, RestoreError> {
+    pub(super) fn read<T>(&self, call: ShardQueryCall<T>) -> Result<T, RestoreError> {
         Ok(call.decoder.decode(self.ask(&call.request)?)?)
     }
 
     /// Runs a query about a mailbox that must exist.
-    fn read_mailbox<T>(&self, call: ShardQueryCall<Option<T>>) -> Result<T, RestoreError> {
+    pub(super) fn read_mailbox<T>(
+        &self,
+        call: ShardQueryCall<Option<T>>,
+    ) -> Result<T, RestoreError> {
         self.read(call)?.ok_or_else(|| damaged("a mailbox is missing from the backup"))
     }
 

@@ -30,6 +30,8 @@ pub(super) fn enqueue(queue: &BatchQueue, batch: EncodedBatch) -> bool {
 /// Batch of messages to send to the server in one request.
 pub(super) struct MessageBatch {
     head: RestoreBatch,
+    /// [`MailboxRef::Kept`], if the messages are for no mailbox.
+    kept: Option<MailboxRef>,
     messages: Vec<NewMessage>,
     /// Total stored size of the messages.
     bytes: usize,
@@ -46,6 +48,7 @@ impl MessageBatch {
                 repair: false,
                 queue: false,
             },
+            kept: None,
             messages: Vec::new(),
             bytes: 0,
         }
@@ -56,6 +59,14 @@ impl MessageBatch {
         let mut batch = MessageBatch::new(user, MailboxName::inbox().as_str());
         batch.head.repair = true;
         batch
+    }
+
+    /// Starts a batch of kept mail. A server of version 0.4.0 cannot decode it, and so refuses it.
+    pub(super) fn for_kept(user: &Address, target: MailboxRef) -> MessageBatch {
+        MessageBatch {
+            kept: Some(target),
+            ..MessageBatch::new(user, MailboxName::inbox().as_str())
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -82,7 +93,8 @@ impl MessageBatch {
         let head = self.head;
         let mailbox = MailboxName::parse(&head.mailbox)
             .map_err(|error| RestoreError::Refused(format!("{:?}: {error}", head.mailbox)))?;
-        let messages = AppendBatch { mailbox: MailboxRef::Name(mailbox), messages: self.messages };
+        let mailbox = self.kept.unwrap_or(MailboxRef::Name(mailbox));
+        let messages = AppendBatch { mailbox, messages: self.messages };
         Ok(EncodedBatch { body: head.request_body(&messages.encode()), uids: head.uids })
     }
 }

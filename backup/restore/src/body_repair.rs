@@ -15,14 +15,16 @@ use super::{
 };
 
 impl MailTransfer<'_, '_> {
-    /// Repairs the damaged live copies of the selected messages.
+    /// Repairs the damaged live copies of the selected messages, and of kept mail from their folders.
     pub(super) fn repair_bodies(&mut self, had: &[PastMailbox]) -> Result<(), RestoreError> {
         if !self.target.server.reports_damage()? {
             return Ok(());
         }
         let selection = self.restore.selection;
-        let mut repaired = 0;
-        for mailbox in had.iter().filter(|of| selection.takes_folder(of.info.name.as_str())) {
+        let (kept, mut repaired) = (self.state.kept()?, 0);
+        for mailbox in
+            had.iter().chain(&kept).filter(|of| selection.takes_folder(of.info.name.as_str()))
+        {
             self.restore.observer.progress(&format!("{}: looking for damage", mailbox.info.name));
             let selected = mailbox.messages.iter().filter(|of| selection.takes_message(of));
             for message in self.find_damaged(&Vec::from_iter(selected))? {

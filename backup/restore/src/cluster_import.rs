@@ -27,7 +27,7 @@ use mailrook_kv::{
 use mailrook_mailbox::{ShardStateMachine, mark_part_lost, visit_chunk_keys};
 use mailrook_store_api::{
     meta::{
-        AccountRecord, MachineRecords, MetaCommand, MetaQueryCall, MetaStateMachine,
+        AccountRecord, IDS_SKIPPED, MachineRecords, MetaCommand, MetaQueryCall, MetaStateMachine,
         SETTING_RESTORED_IN_PARTS, adopt_machines, answer_query, decode_log_command,
         forget_machines, meta_query,
     },
@@ -43,6 +43,7 @@ use super::{
     account_state::DirectoryState,
     archived_moves::ArchivedMoves,
     error::{RestoreError, failed},
+    later_legal_holds::later_legal_holds,
     log_replay::{LogGap, visit_additions, visit_until_gap},
     losses::Losses,
     lost_bodies::{LostChunks, PLACEHOLDER, may_carry_lost_body},
@@ -62,9 +63,6 @@ const WRITE_BYTES: usize = 8 << 20;
 const BODIES_AT_ONCE: usize = if cfg!(test) { 2 } else { 200 };
 /// Number of commands applied in one batch.
 const COMMANDS_AT_ONCE: usize = 512;
-/// Number of account and client ids to skip; more than can have been allocated between a backup and
-/// its restore.
-const IDS_SKIPPED: u64 = 1_000_000;
 
 /// Outbound message that is held in a restored queue, because it may have been sent since the
 /// backup.
@@ -178,7 +176,8 @@ pub(super) fn import_cluster(
     }
     let is_divided = is_part(import, source);
     let imported = import.groups().map(GroupImport::shard).collect();
-    seal_directory(meta, sealing, if is_divided { backed_up } else { imported }, is_divided)?;
+    let groups = if is_divided { backed_up } else { imported };
+    seal_directory(meta, sealing, (groups, is_divided), later_legal_holds(source, &accounts)?)?;
     Ok(losses)
 }
 
@@ -726,8 +725,8 @@ pub(super) fn held_jobs(
 fn seal_directory(
     meta: &GroupImport,
     sealing: &Sealing,
-    mut groups: Vec<ShardId>,
-    is_divided: bool,
+    (mut groups, is_divided): (Vec<ShardId>, bool),
+    legal_holds: Vec<MetaCommand>,
 ) -> Result<(), RestoreError> {
     if meta.stage() == ImportStage::Sealed {
         return Ok(());
@@ -756,7 +755,7 @@ fn seal_directory(
             }
             DirectorySealing::NewCluster => forget_machines(view)?,
         }
-        for command in commands {
+        for command in commands.into_iter().chain(legal_holds) {
             MetaStateMachine.apply(view, time_ms, &command.encode())?;
         }
         Ok::<(), ApplyError>(())

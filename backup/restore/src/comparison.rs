@@ -60,6 +60,11 @@ impl PresentMessages {
         self.by_digest.is_empty()
     }
 
+    /// Returns the digests of all messages that were added.
+    pub(super) fn into_digests(self) -> HashSet<String> {
+        self.by_digest.into_keys().map(|(_, digest)| digest).collect()
+    }
+
     /// Excludes these messages from all mailboxes, so that they do not match another message with
     /// the same bytes.
     pub(super) fn exclude(&mut self, marks: &HashSet<MessageMark>) {

@@ -87,6 +87,7 @@ impl FolderRestorer {
             let mut warnings = source.damage_warnings();
             warnings.extend(source.shortfall());
             warnings.extend(report.share_notes);
+            warnings.extend(report.skipped);
             Ok(FolderRestoreReport {
                 folders: report.mailboxes.into_iter().map(folder).collect(),
                 warnings,

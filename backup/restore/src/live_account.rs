@@ -1,6 +1,6 @@
 //! Account in the running cluster that receives restored mail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
@@ -178,6 +178,15 @@ impl<'c> LiveAccount<'c> {
             present.add(&mailbox.name, is_trash, marks);
         }
         Ok(present)
+    }
+
+    /// Lists the digests of all messages, in folders or kept.
+    pub(super) fn list_digests(&mut self) -> Result<HashSet<String>, RestoreError> {
+        // In this order, a message that is deleted meanwhile is still found.
+        let mut digests = self.list_messages(None)?.into_digests();
+        let kept = self.server.collect(restore_calls::list_kept(self.address.clone(), None))?;
+        digests.extend(kept.into_iter().map(|message| message.digest));
+        Ok(digests)
     }
 }
 

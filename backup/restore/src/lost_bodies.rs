@@ -17,16 +17,18 @@ use mailrook_mailbox::{
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{
-        AccountOperation, BodyChunk, DeliveryJobAction, QueueCommand, ShardCommand,
-        account_operation, adoption_change,
-        limits::{MESSAGES_PER_COMMAND_MAX, UNREFERENCED_BODY_RETENTION_LOW_DISK},
-        queue_query, shard_command,
+        AccountOperation, BodyChunk, DeliveryJobAction, KEPT_MAILBOX_ID, QueueCommand, Retention,
+        RetentionState, ShardCommand, account_operation, adoption_change,
+        limits::{
+            KEPT_MESSAGES_MAX, MESSAGES_PER_COMMAND_MAX, UNREFERENCED_BODY_RETENTION_LOW_DISK,
+        },
+        queue_query, retention_call, shard_command,
     },
 };
-use mailrook_types::{BlobHash, ShardId, Timestamp};
+use mailrook_types::{BlobHash, MessageId, ShardId, Timestamp};
 
 use super::{
-    account_state::{AccountState, PastMessage},
+    account_state::{AccountState, PastMailbox, PastMessage},
     cluster_import::list_jobs,
     error::{RestoreError, failed},
     losses::Losses,
@@ -202,19 +204,32 @@ impl LostChunks {
         // During a migration, the shard may refuse every change without the migration's token.
         let token = state.migration_token()?;
         let mut removals = Vec::new();
-        for info in state.mailboxes()?.mailboxes {
+        for PastMailbox { info, messages, .. } in state.contents()?.into_iter().chain(state.kept()?)
+        {
             let mut lost: Vec<PastMessage> = Vec::new();
-            for message in state.messages(&info)? {
+            for message in messages {
                 if self.is_lost(view, &message.detail.hash)? {
                     losses.add(&record.address, message.loss_text(&info));
                     lost.push(message);
                 }
+            }
+            if info.status.id == KEPT_MAILBOX_ID {
+                let ids = Vec::from_iter(lost.iter().map(|message| message.entry.message));
+                let end = |some: &[MessageId]| retention_call::end(some.to_vec()).request;
+                removals.extend(ids.chunks(KEPT_MESSAGES_MAX).map(end));
+                continue;
             }
             for some in lost.chunks(MESSAGES_PER_COMMAND_MAX as usize) {
                 let uids = some.iter().map(|message| message.entry.uid).collect();
                 let expunge = adoption_change::expunge(info.status.id, uids);
                 removals.push(account_operation::adopt(token, expunge).request);
             }
+        }
+        // Not even a legal hold keeps a placeholder, or the same mail could not be restored later.
+        let RetentionState { retention, version, .. } = state.retention()?;
+        if !removals.is_empty() && retention != Retention::default() {
+            removals.insert(0, retention_call::set(Retention::default(), version).request);
+            removals.push(retention_call::set(retention, version + 1).request);
         }
         Ok(removals)
     }

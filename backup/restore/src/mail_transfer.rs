@@ -18,6 +18,7 @@ use super::{
     error::RestoreError,
     live_account::{LiveAccount, UNFINISHED},
     policies::PolicyReport,
+    removed_mail::RemovedBodies,
     shares::PastShares,
 };
 
@@ -26,6 +27,8 @@ pub(super) struct MailTransfer<'a, 'c> {
     pub(super) restore: &'a AccountRestore<'a>,
     pub(super) state: &'a AccountState<'a>,
     pub(super) shares: PastShares<'a>,
+    /// Bodies that go into no folder.
+    pub(super) removed: &'a RemovedBodies,
     pub(super) target: &'a mut LiveAccount<'c>,
     /// True if the account is newly created and not yet in use.
     pub(super) is_staged: bool,
@@ -40,7 +43,7 @@ impl MailTransfer<'_, '_> {
     /// Compares the backed-up mailboxes (`had`) with the live account, and restores the missing
     /// messages of the selected ones.
     pub(super) fn run(
-        mut self,
+        &mut self,
         had: &[PastMailbox],
         present: PresentMessages,
     ) -> Result<(), RestoreError> {
@@ -149,8 +152,15 @@ impl MailTransfer<'_, '_> {
         for (message, presence) in mailbox.messages.iter().zip(presence) {
             if selection.takes_message(message) {
                 self.report.selected += 1;
-                if *presence == Presence::Missing {
-                    missing.push(message);
+                if *presence != Presence::Missing {
+                    continue;
+                }
+                match self.removed.contains(&message.detail.hash) {
+                    true => self.report.skipped.push(format!(
+                        "Skipped, because `message remove` took it: {}.",
+                        message.loss_text(&mailbox.info)
+                    )),
+                    false => missing.push(message),
                 }
             }
         }
@@ -231,7 +241,8 @@ impl MailTransfer<'_, '_> {
                  upgraded node"
             )));
         }
-        let (renumbered, lost) = self.send(info, &unfinished, missing)?;
+        let new_batch = || MessageBatch::new(&self.target.address, &unfinished);
+        let (renumbered, lost) = self.send(info, &new_batch, missing)?;
         result.lost = lost.len();
         result.renumbered = match keeps_uids {
             true => renumbered,
@@ -284,12 +295,12 @@ impl MailTransfer<'_, '_> {
         })
     }
 
-    /// Sends a mailbox's messages to `to` while reading ahead. Returns the number of messages that
-    /// got a new UID, and a report line for each lost message.
-    fn send(
+    /// Sends a mailbox's messages in batches, while reading ahead. Returns the number of messages
+    /// that got a new UID, and a report line for each lost message.
+    pub(super) fn send(
         &self,
         info: &MailboxInfo,
-        to: &str,
+        new_batch: &dyn Fn() -> MessageBatch,
         messages: &[&PastMessage],
     ) -> Result<(usize, Vec<String>), RestoreError> {
         let target = &*self.target;
@@ -302,7 +313,7 @@ impl MailTransfer<'_, '_> {
                 });
                 sent.sum::<Result<usize, RestoreError>>()
             });
-            let read = self.read(info, to, messages, &batches);
+            let read = self.read(info, new_batch, messages, &batches);
             drop(batches);
             let sent = sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             // Report a send error first, because it is what stopped the reader.
@@ -315,11 +326,10 @@ impl MailTransfer<'_, '_> {
     fn read(
         &self,
         info: &MailboxInfo,
-        to: &str,
+        new_batch: &dyn Fn() -> MessageBatch,
         messages: &[&PastMessage],
         batches: &BatchQueue,
     ) -> Result<Vec<String>, RestoreError> {
-        let new_batch = || MessageBatch::new(&self.target.address, to);
         let (mut batch, mut lost, mut done) = (new_batch(), Vec::new(), 0);
         self.state.visit_stored(info.status.id, messages, &mut |message, stored| {
             done += 1;

@@ -381,6 +381,7 @@ pub(super) fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&
         PolicyKind::ACCOUNT_SHARE => "share",
         PolicyKind::DEFAULT_QUOTA => "quota setting",
         PolicyKind::AUTOEXPUNGE => "autoexpunge setting",
+        PolicyKind::LEGAL_HOLD => "legal hold",
         PolicyKind::SENDING_LIMITS => "sending limits",
         PolicyKind::SENDING_HOLD => "sending hold",
         PolicyKind::DKIM_ROTATION => "DKIM key rotation",

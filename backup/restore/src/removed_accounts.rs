@@ -74,7 +74,7 @@ impl DirectoryState<'_> {
 
     /// All accounts that existed between the snapshots at `start` and `end`, newest first, each
     /// represented as a removed account.
-    fn accounts_between(
+    pub(super) fn accounts_between(
         &self,
         start: Timestamp,
         end: Timestamp,

@@ -475,6 +475,11 @@ impl GroupSource for RepositorySource {
         Ok(Some(Box::new(self.rebased(previous))))
     }
 
+    fn latest(&self) -> Result<Option<Box<dyn GroupSource>>, RestoreError> {
+        let latest = self.until.map(|_| RepositorySource::sharing(Rc::clone(&self.reader), None));
+        Ok(latest.transpose()?.map(|source| Box::new(source) as Box<dyn GroupSource>))
+    }
+
     fn precedes_rollback(&self) -> Result<bool, RestoreError> {
         let base = self.reader.snapshot_before(self.until_ms())?;
         Ok(self.reader.has_rollback_after(base.recovery_point_ms())?)

@@ -13,8 +13,10 @@ use mailrook_store_api::{
     shard::{
         AccountAdminOperation, AccountOperation, AccountOperationReply, AccountSieve,
         AdoptionChange, AdoptionOperation, AppendBatch, ContactsOperation, MailboxInfo, MailboxRef,
-        NewMailbox, NewMessage, QuotaLimit, ReplacementMessage, RestoredNumbers, ScriptRef,
-        ScriptText, SieveChange, SieveOperation, limits::SCRIPTS_MAX,
+        NewMailbox, NewMessage, QuotaLimit, ReplacementMessage, RestoredNumbers, Retention,
+        ScriptRef, ScriptText, SieveChange, SieveOperation,
+        limits::{KEPT_MESSAGES_MAX, SCRIPTS_MAX},
+        retention_call,
     },
 };
 use mailrook_types::{MailboxId, Uid, UidSet};
@@ -24,8 +26,10 @@ use super::{
     cluster_import::{Progress, write_error},
     contacts::past_cards,
     error::{RestoreError, failed},
+    kept_mail::kept_target,
     losses::Losses,
     offline_commands::{OfflineOperations, execute},
+    removed_mail::RemovedBodies,
     source::GroupSource,
 };
 
@@ -65,8 +69,9 @@ pub(super) fn rebuild_shard(
         };
         let salvaged = AccountState::salvage(source, (shard, record.id), None, |state| {
             let contents = state.contents()?;
+            let kept = (state.retention()?.retention, state.removed_bodies()?, state.kept()?);
             // A write error aborts the restore.
-            Ok(writer.write_account(state, &contents))
+            Ok(writer.write_account(state, &contents, kept))
         });
         match salvaged {
             Err(RestoreError::Damaged(why)) => {
@@ -92,6 +97,7 @@ impl AccountWriter<'_> {
         &mut self,
         state: &AccountState<'_>,
         contents: &[PastMailbox],
+        (retention, removed, kept): (Retention, RemovedBodies, Vec<PastMailbox>),
     ) -> Result<(), RestoreError> {
         self.losses.add_all(&self.record.address, &state.replay.problems);
         // The server creates an account in its shard when it is first used.
@@ -103,14 +109,18 @@ impl AccountWriter<'_> {
             special_use: mailbox.info.special_use,
             subscribed: mailbox.subscribed,
         };
-        let create = AccountAdminOperation::Create {
-            mailboxes: contents.iter().map(new).collect(),
-            // The account may have exceeded its quota.
-            quota: QuotaLimit::default(),
-        };
+        // The account may have exceeded its quota.
+        let mailboxes = contents.iter().map(new).collect();
+        let create = AccountAdminOperation::create(mailboxes, QuotaLimit::default(), retention);
         self.operate("mailboxes", AccountOperation::Account(create))?;
         for mailbox in contents {
             self.write_mailbox(state, mailbox)?;
+        }
+        for some in Vec::from_iter(removed).chunks(KEPT_MESSAGES_MAX) {
+            self.operate("removals", retention_call::mark_removed(some.to_vec()).request)?;
+        }
+        for mailbox in &kept {
+            self.write_messages(state, mailbox, &kept_target(&mailbox.info))?;
         }
         self.write_contacts(state)?;
         self.write_sieve(state)?;
@@ -178,23 +188,7 @@ impl AccountWriter<'_> {
             highest_modseq: status.highest_modseq,
         };
         self.restore_numbers(info, begin)?;
-        let messages: Vec<&PastMessage> = mailbox.messages.iter().collect();
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        state.visit_stored(status.id, &messages, &mut |message, stored| {
-            match stored {
-                Some(stored) => {
-                    bytes += u64::from(message.entry.size);
-                    batch.push((message.entry.uid, stored));
-                }
-                None => self.losses.add(&self.record.address, message.loss_text(info)),
-            }
-            if batch.len() >= COMMAND_MESSAGES || bytes >= COMMAND_BYTES {
-                self.append(info, std::mem::take(&mut batch))?;
-                bytes = 0;
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        self.append(info, batch)?;
+        self.write_messages(state, mailbox, &MailboxRef::Name(info.name.clone()))?;
         if info.name.is_inbox() {
             state.visit_uidls(status.id, &mut |page| {
                 let change = AdoptionChange::SetUidls(NEW_INBOX, page.to_vec());
@@ -203,6 +197,31 @@ impl AccountWriter<'_> {
             })?;
         }
         self.restore_numbers(info, RestoredNumbers::End { uid_next: status.uid_next })
+    }
+
+    fn write_messages(
+        &mut self,
+        state: &AccountState<'_>,
+        PastMailbox { info, messages, .. }: &PastMailbox,
+        to: &MailboxRef,
+    ) -> Result<(), RestoreError> {
+        let messages: Vec<&PastMessage> = messages.iter().collect();
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        state.visit_stored(info.status.id, &messages, &mut |message, stored| {
+            match stored {
+                Some(stored) => {
+                    bytes += u64::from(message.entry.size);
+                    batch.push((message.entry.uid, stored));
+                }
+                None => self.losses.add(&self.record.address, message.loss_text(info)),
+            }
+            if batch.len() >= COMMAND_MESSAGES || bytes >= COMMAND_BYTES {
+                self.append(info, to, std::mem::take(&mut batch))?;
+                bytes = 0;
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.append(info, to, batch)
     }
 
     fn restore_numbers(
@@ -218,6 +237,7 @@ impl AccountWriter<'_> {
     fn append(
         &mut self,
         info: &MailboxInfo,
+        to: &MailboxRef,
         batch: Vec<(Uid, NewMessage)>,
     ) -> Result<(), RestoreError> {
         if batch.is_empty() {
@@ -226,7 +246,7 @@ impl AccountWriter<'_> {
         let uids: UidSet = batch.iter().map(|(uid, _)| *uid).collect();
         let subject = format!("messages in {}, UIDs {uids}", info.name);
         let messages = ReplacementMessage::Carried(AppendBatch {
-            mailbox: MailboxRef::Name(info.name.clone()),
+            mailbox: to.clone(),
             messages: batch.into_iter().map(|(_, message)| message).collect(),
         });
         self.operate(&subject, AccountOperation::RestoreMessages { messages, uids })

@@ -71,6 +71,11 @@ pub(super) trait GroupSource {
         Ok(None)
     }
 
+    /// Returns a source for the latest recovery point; `None` if that is the target time.
+    fn latest(&self) -> Result<Option<Box<dyn GroupSource>>, RestoreError> {
+        Ok(None)
+    }
+
     /// True if the cluster was rolled back later, and so may have assigned the same ids again.
     fn precedes_rollback(&self) -> Result<bool, RestoreError> {
         Ok(false)

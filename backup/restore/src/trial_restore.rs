@@ -16,6 +16,7 @@ use super::{
 #[derive(Default)]
 pub(super) struct Compared {
     pub(super) accounts: usize,
+    /// Number of messages, kept mail included.
     pub(super) messages: usize,
     pub(super) bytes: u64,
     /// Descriptions of the differences found.
@@ -32,8 +33,11 @@ pub(super) fn compare(
         let differences = state.check()?.into_iter();
         let of_account = |text| format!("{}: {text}", record.address);
         compared.problems.extend(differences.map(of_account));
-        for info in state.mailboxes()?.mailboxes {
-            let messages = state.messages(&info)?;
+        let folders = state.mailboxes()?.mailboxes.into_iter();
+        let folders = folders.map(|info| state.messages(&info).map(|messages| (info, messages)));
+        for mailbox in folders.chain(state.kept()?.into_iter().map(|of| Ok((of.info, of.messages))))
+        {
+            let (info, messages) = mailbox?;
             let messages: Vec<&PastMessage> = messages.iter().collect();
             let mut rest = &messages[..];
             while !rest.is_empty() {
@@ -43,8 +47,9 @@ pub(super) fn compare(
                     compared.bytes += body.len() as u64;
                     if *blake3::hash(&body).as_bytes() != message.detail.hash.0 {
                         compared.problems.push(format!(
-                            "{}: the message with UID {} in {} does not match its digest",
-                            record.address, message.entry.uid, info.name
+                            "{}: the {} does not match its digest",
+                            record.address,
+                            message.loss_text(&info)
                         ));
                     }
                 }

@@ -13,7 +13,7 @@ impl AccountReport {
     /// Prints the account's report. Includes the command's `losses` if only one account was
     /// restored.
     pub(super) fn print(&self, source: &RepositorySource, losses: &Losses, context: &Context) {
-        let notes = Vec::from_iter(self.notes.iter().chain(&self.share_notes));
+        let notes = Vec::from_iter(self.notes.iter().chain(&self.share_notes).chain(&self.skipped));
         let reply = json!({
             "user": self.address,
             "dry_run": self.dry_run,
@@ -56,7 +56,9 @@ impl AccountReport {
         let address = &self.address;
         let renumbered: usize = self.mailboxes.iter().map(|of| of.renumbered).sum();
         match (self.dry_run, self.restored(), renumbered) {
-            (_, 0, _) if self.selected == 0 || !self.losses.is_empty() => {
+            (_, 0, _)
+                if self.selected == 0 || !self.losses.is_empty() || !self.skipped.is_empty() =>
+            {
                 format!("No messages to restore to {address}.")
             }
             (_, 0, _) => format!(

@@ -56,7 +56,7 @@ fn read_account(
 ) -> Result<(), RestoreError> {
     AccountState::salvage(source, (record.shard, record.id), None, |state| {
         losses.add_all(&record.address, &state.replay.problems);
-        for mailbox in state.contents()? {
+        for mailbox in state.contents()?.into_iter().chain(state.kept()?) {
             let messages: Vec<&PastMessage> = mailbox.messages.iter().collect();
             state.visit_stored(mailbox.info.status.id, &messages, &mut |message, stored| {
                 if stored.is_none() {

@@ -194,8 +194,8 @@ fn body_key(text: &str) -> Vec<u8> {
 }
 
 /// Subjects of an account's messages, with `!` after those whose body is lost, their stored
-/// UIDLs, its ACLs, the sizes of its contact cards, its active script, vacation subject and
-/// forwarding.
+/// UIDLs, its ACLs, its kept mail, marks and legal hold, the sizes of its contact cards, its active
+/// script, vacation subject and forwarding.
 fn listing(state: &AccountState<'_>) -> Result<String, RestoreError> {
     let mut subjects = Vec::new();
     for mailbox in state.contents()? {
@@ -211,6 +211,11 @@ fn listing(state: &AccountState<'_>) -> Result<String, RestoreError> {
             Ok(())
         })?;
     }
+    for message in state.kept()?.iter().flat_map(|mailbox| &mailbox.messages) {
+        subjects.push(format!("kept:{}", message.sender_and_subject().1));
+    }
+    subjects.extend(state.removed_bodies()?.iter().map(|_| "mark".to_owned()));
+    subjects.extend(state.retention()?.retention.has_legal_hold.then(|| "held".to_owned()));
     let cards = past_cards(state)?.0.into_iter().flatten();
     subjects.extend(cards.map(|card| format!("card:{}", card.content_len())));
     let past = state.sieve()?;
@@ -391,6 +396,28 @@ fn a_rebuilt_shard_keeps_stored_uidls_contacts_and_sieve() {
         restore_cluster(&source, &accounts).0[1],
         "b1 b2 b3 b4 1=old card:2 keep; Away a@example.test"
     );
+}
+
+#[test]
+fn legal_hold_survives_damage_and_keeps_no_placeholder() {
+    for case in 0..4 {
+        let (mut cluster, accounts) = two_accounts();
+        let [a, b] = &accounts;
+        cluster.deliver(a, "a5");
+        let entry = cluster.groups[&a.shard].log.len() as u64;
+        cluster.keep(b, true);
+        cluster.mark_removed(b, "b2");
+        cluster.remove(b, "INBOX", 2);
+        let (damage, expected) = match case {
+            0 => (Damage::Records(a.id), "b1 b3 b4 kept:b2 mark held"),
+            1 => (Damage::Body(body_key("b1")), "b3 b4 kept:b2 mark held"),
+            2 => (Damage::Body(body_key("b2")), "b1 b3 b4 mark held"),
+            _ => (Damage::Entry(a.shard, entry), "b1 b2 b3 b4 mark held"),
+        };
+        let (listings, losses) = restore_cluster(&with_damage(cluster, damage), &accounts);
+        assert_eq!(listings[1], expected);
+        assert_eq!(losses.contains("kept message from INBOX"), case == 2, "{losses}");
+    }
 }
 
 #[test]

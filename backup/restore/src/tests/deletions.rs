@@ -95,3 +95,31 @@ fn deleted_mail_has_the_rights_that_held_at_every_deletion() {
     });
     assert_eq!(deleted.unwrap()[0].acl[0].rights.to_string(), "l");
 }
+
+#[test]
+fn folder_that_was_renamed_into_the_trash_has_its_former_name() {
+    let mut cluster = TestCluster::new();
+    let a = cluster.add("a@example.test");
+    cluster.back_up();
+    let name = |text| MailboxName::parse(text).unwrap();
+    for (uid, folder) in (1..).zip(["Work/Projects/2026", "Undone"]) {
+        let new = NewMailbox { name: name(folder), special_use: None, subscribed: true };
+        cluster.operate(a.shard, a.id, AccountOperation::CreateMailbox(new));
+        cluster.deliver(&a, "plan");
+        file(&mut cluster, &a, uid, folder);
+    }
+    for (from, to) in [
+        ("Work/Projects", "Trash/Projects"),
+        ("Trash/Projects", "Trash/Old"),
+        ("Undone", "Trash/Undone"),
+        ("Trash/Undone", "Back"),
+    ] {
+        let rename = AccountOperation::RenameMailbox { from: name(from), to: name(to) };
+        cluster.operate(a.shard, a.id, rename);
+    }
+    let since_ms = cluster.time_ms + 1;
+    for folder in ["Trash/Old/2026", "Back"] {
+        cluster.operate(a.shard, a.id, AccountOperation::DeleteMailbox(name(folder)));
+    }
+    assert_eq!(deleted(&cluster, &a, since_ms), ["Back:plan", "Work/Projects/2026:plan"]);
+}
