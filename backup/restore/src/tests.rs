@@ -5,6 +5,7 @@ mod deletions;
 mod encodings;
 mod feature_level;
 mod holds;
+mod kept_mail;
 mod lost_bodies;
 mod merge;
 mod parts;

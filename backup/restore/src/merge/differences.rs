@@ -23,22 +23,32 @@ const SETTINGS: [PolicyKind; 12] = [
     PolicyKind::SENDING_LIMITS,
 ];
 
-/// Values by description, each with true if a merge applies its removal.
-type Facts = BTreeMap<String, (String, bool)>;
+/// Change of a fact that a merge applies, and therefore does not list.
+#[derive(Clone, Copy, PartialEq)]
+enum Applied {
+    Nothing,
+    Addition,
+    Removal,
+}
 
-/// Describes what was added, changed or removed, except for the revocations.
-pub(super) fn between(
+/// Values by description.
+type Facts = BTreeMap<String, (String, Applied)>;
+
+/// Describes what was added, changed or removed, except for revocations and new legal holds.
+pub(crate) fn between(
     before: &DirectoryState<'_>,
     after: &DirectoryState<'_>,
 ) -> Result<Vec<String>, RestoreError> {
     // Both name accounts as at the end, so that a rename is one change.
     let (before, after) = (facts(before, after)?, facts(after, after)?);
     let changed = after.iter().filter_map(|(what, value)| match before.get(what) {
+        _ if value.1 == Applied::Addition => None,
         None => Some(format!("added: {what}")),
         Some(old) => (old != value).then(|| format!("changed: {what}")),
     });
-    let gone =
-        before.iter().filter(|(what, (_, is_grant))| !is_grant && !after.contains_key(*what));
+    let gone = before
+        .iter()
+        .filter(|(what, (_, applied))| *applied != Applied::Removal && !after.contains_key(*what));
     Ok(changed.chain(gone.map(|(what, _)| format!("removed: {what}"))).collect())
 }
 
@@ -58,13 +68,17 @@ fn facts(
     };
     let mut facts = Facts::new();
     for domain in directory.list(meta_list::domains())? {
-        facts.insert(format!("domain {}", domain.domain), (format!("{domain:?}"), false));
+        facts
+            .insert(format!("domain {}", domain.domain), (format!("{domain:?}"), Applied::Nothing));
     }
     for alias in directory.list(meta_list::aliases(None))? {
-        facts.insert(format!("alias {}", alias.address), (format!("{:?}", alias.targets), false));
+        facts.insert(
+            format!("alias {}", alias.address),
+            (format!("{:?}", alias.targets), Applied::Nothing),
+        );
     }
     for (setting, value) in site_settings(directory)?.iter() {
-        facts.insert(format!("setting {setting}"), (value.to_owned(), false));
+        facts.insert(format!("setting {setting}"), (value.to_owned(), Applied::Nothing));
     }
     for account in directory.accounts()? {
         let Some(owner) = name(&PolicySubject::Account(account.id))? else {
@@ -72,16 +86,27 @@ fn facts(
         };
         let quota = (account.quota_storage_bytes, account.quota_messages);
         let value = format!("{} {quota:?} {:?}", account.address, account.home);
-        facts.insert(format!("account {owner} (address, quota or back end)"), (value, false));
+        facts.insert(
+            format!("account {owner} (address, quota or back end)"),
+            (value, Applied::Nothing),
+        );
         if let Some(factor) = directory.read(meta_query::second_factor(account.id))? {
-            facts
-                .insert(format!("second factor of {owner}"), (factor.created.0.to_string(), false));
+            facts.insert(
+                format!("second factor of {owner}"),
+                (factor.created.0.to_string(), Applied::Nothing),
+            );
         }
         for password in &account.credentials {
-            facts.insert(format!("password {} of {owner}", password.name), (String::new(), true));
+            facts.insert(
+                format!("password {} of {owner}", password.name),
+                (String::new(), Applied::Removal),
+            );
         }
     }
-    for kind in SETTINGS.into_iter().chain(GRANTS) {
+    let kinds = (SETTINGS.map(|kind| (kind, Applied::Nothing)).into_iter())
+        .chain(GRANTS.map(|kind| (kind, Applied::Removal)))
+        .chain([(PolicyKind::LEGAL_HOLD, Applied::Addition)]);
+    for (kind, applied) in kinds {
         for record in directory.list(meta_list::policies(PolicySelection::Kind(kind)))? {
             let subjects = record.key.subjects().map(&name);
             // The subjects of an SSO tombstone or a removed account mean nothing to a reader.
@@ -93,7 +118,7 @@ fn facts(
                 let subjects = Vec::from_iter(subjects.iter().map(String::as_str));
                 let what = describe(kind, &record.key.name, &record.value, &subjects);
                 let value = String::from_utf8_lossy(&record.value).into_owned();
-                facts.insert(what, (value, GRANTS.contains(&kind)));
+                facts.insert(what, (value, applied));
             }
         }
     }

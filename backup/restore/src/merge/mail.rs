@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use mailrook_admin_api::{AdminRequest, RestoredSubject};
+use mailrook_admin_api::{AdminRequest, RestoredSubject, counted};
 use mailrook_store_api::meta::{
     AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list,
 };
@@ -12,6 +12,7 @@ use super::{
     Directories,
     access::{LiveAccess, REBIND_ADVICE, same_account},
     fork::{Activity, Fork},
+    legal_holds::NewLegalHolds,
     report::MergeReport,
     shares::SharedAccount,
 };
@@ -23,12 +24,14 @@ use crate::{
     current_names::CurrentNames,
     dkim::restore_keys,
     error::{RestoreError, failed},
+    kept_mail::retain_messages,
     live_account::LiveAccount,
     live_directory::{is_same_account, is_staging_address},
     mail_transfer::MailTransfer,
     point_in_time,
     policies::restore_own_policies,
     recreated::Object,
+    removed_mail::RemovedBodies,
     repository::RepositorySource,
     shares::{PastShares, past_grants},
 };
@@ -44,8 +47,17 @@ pub(super) struct AccountMerge<'a> {
     restore: &'a AccountRestore<'a>,
     past: Directories<'a>,
     forks: &'a BTreeMap<ShardId, Fork>,
+    holds: &'a NewLegalHolds,
     report: &'a mut MergeReport,
     added_domains: HashSet<Domain>,
+}
+
+/// State of an account at the fork; the default if that is unknown.
+#[derive(Default)]
+struct AccountAtFork {
+    messages: HashSet<MessageMark>,
+    removed: RemovedBodies,
+    has_legal_hold: bool,
 }
 
 impl<'a> AccountMerge<'a> {
@@ -53,18 +65,21 @@ impl<'a> AccountMerge<'a> {
         restore: &'a AccountRestore<'a>,
         past: Directories<'a>,
         forks: &'a BTreeMap<ShardId, Fork>,
+        holds: &'a NewLegalHolds,
         report: &'a mut MergeReport,
     ) -> AccountMerge<'a> {
-        AccountMerge { restore, past, forks, report, added_domains: HashSet::new() }
+        AccountMerge { restore, past, forks, holds, report, added_domains: HashSet::new() }
     }
 
-    /// Lists the accounts that were created or changed after the fork.
+    /// Lists the accounts that were created, changed or put under a legal hold after the fork.
     pub(super) fn changed(&self, activity: &Activity) -> Result<Vec<AccountRecord>, RestoreError> {
         let names = CurrentNames::load(self.past.at_end, self.restore.live)?;
         let mut changed = Vec::new();
         for record in self.past.at_end.accounts()? {
             if !is_staging_address(&record.address)
-                && (activity.has_changed(&record) || self.is_new(&record)?)
+                && (activity.has_changed(&record)
+                    || self.holds.covers(record.id)
+                    || self.is_new(&record)?)
             {
                 changed.push(names.record(record));
             }
@@ -126,6 +141,10 @@ impl<'a> AccountMerge<'a> {
         let (forks, shard) = (self.forks, before.map_or(record.shard, |before| before.shard));
         Ok(match forks.get(&shard) {
             Some(Fork::At(point)) if !self.is_new(record)? => Some((&point.source, shard)),
+            // The cluster has had all that the history has.
+            Some(Fork::Absent) if shard == record.shard && !self.is_new(record)? => {
+                Some((self.restore.source, shard))
+            }
             _ => None,
         })
     }
@@ -157,7 +176,7 @@ impl<'a> AccountMerge<'a> {
         })
     }
 
-    /// Sends the new messages to `destination`, or to a new account.
+    /// Sends the removals, the new messages and the kept mail to `destination`, or to a new account.
     fn transfer(
         &mut self,
         record: &AccountRecord,
@@ -167,9 +186,9 @@ impl<'a> AccountMerge<'a> {
         restore.observer.progress(&format!("{}: reading the backup", record.address));
         let old = match self.at_fork(record)? {
             Some((source, shard)) => {
-                AccountState::salvage(source, (shard, record.id), None, marks)?
+                AccountState::salvage(source, (shard, record.id), None, AccountAtFork::read)?
             }
-            None => HashSet::new(),
+            None => AccountAtFork::default(),
         };
         let address = destination.unwrap_or(&record.address);
         let is_staged = destination.is_none() && !restore.dry_run;
@@ -184,29 +203,37 @@ impl<'a> AccountMerge<'a> {
                 result.losses.extend(state.replay.problems.iter().cloned());
                 let (mut had, mut present) = (state.contents()?, PresentMessages::default());
                 let shares = PastShares::load(restore, record, address)?;
+                let mut removed = state.removed_bodies()?;
                 if destination.is_some() {
-                    keep_new(&mut had, &old);
-                    if had.is_empty() {
-                        return Ok(());
-                    }
+                    repeat_removals(&target, &(&removed - &old.removed), &mut result)?;
+                    removed.extend(target.removed_bodies()?);
+                    keep_new(&mut had, &old.messages);
+                }
+                if destination.is_some() && !had.is_empty() {
                     present = target.list_messages(None)?;
                     // An older message with the same bytes does not stand for a new one.
-                    present.exclude(&old);
+                    present.exclude(&old.messages);
                     choose_folders(&mut had, &target, &shares, &mut result)?;
                 }
+                // The shard alone may have lost a legal hold that the directory still has.
+                let has_new_legal_hold = self.holds.covers(record.id)
+                    || state.retention()?.retention.has_legal_hold && !old.has_legal_hold;
+                let kept = state.mail_to_keep(has_new_legal_hold, &removed, &had)?;
                 let (target, report) = (&mut target, &mut result);
                 let (is_recreated, is_in_place) = (false, false);
-                MailTransfer {
+                let mut transfer = MailTransfer {
                     restore,
                     state,
                     shares,
+                    removed: &removed,
                     target,
                     is_staged,
                     is_recreated,
                     is_in_place,
                     report,
-                }
-                .run(&had, present)
+                };
+                transfer.run(&had, present)?;
+                transfer.restore_kept(kept, destination.is_none())
             });
         self.report.add(&result);
         sent?;
@@ -239,6 +266,36 @@ impl<'a> AccountMerge<'a> {
     }
 }
 
+impl AccountAtFork {
+    fn read(state: &AccountState<'_>) -> Result<AccountAtFork, RestoreError> {
+        Ok(AccountAtFork {
+            messages: marks(state)?,
+            removed: state.removed_bodies()?,
+            has_legal_hold: state.retention()?.retention.has_legal_hold,
+        })
+    }
+}
+
+/// Removes the messages with these bodies from the account, as `message remove` did in the history.
+fn repeat_removals(
+    target: &LiveAccount<'_>,
+    bodies: &RemovedBodies,
+    report: &mut AccountReport,
+) -> Result<(), RestoreError> {
+    if bodies.is_empty() {
+        return Ok(());
+    }
+    let count = counted(bodies.len() as u64, "message", "messages");
+    let verb = if report.dry_run { "Would repeat" } else { "Repeated" };
+    let marked = if report.dry_run { Ok(()) } else { target.mark_removed(bodies) };
+    match marked {
+        Ok(()) => report.notes.push(format!("{verb} `message remove` for {count}.")),
+        Err(RestoreError::Refused(why)) => report.losses.push(format!("removal of {count}: {why}")),
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
 /// Repairs an account's damaged bodies.
 pub(super) fn repair(
     restore: &AccountRestore<'_>,
@@ -258,6 +315,7 @@ pub(super) fn repair(
                 restore,
                 state,
                 shares: PastShares::load(restore, &record, address)?,
+                removed: &RemovedBodies::new(),
                 target: &mut LiveAccount::new(address.clone(), restore.server),
                 is_staged: false,
                 is_recreated: false,
@@ -276,7 +334,8 @@ pub(super) fn repair(
 impl MergeReport {
     fn add(&mut self, account: &AccountReport) {
         let about = |text: &String| format!("{}: {text}", account.address);
-        self.notes.extend(account.notes.iter().chain(&account.share_notes).map(about));
+        let notes = account.notes.iter().chain(&account.share_notes).chain(&account.skipped);
+        self.notes.extend(notes.map(about));
         self.problems.extend(account.losses.iter().map(about));
         if account.restored() > 0 {
             self.messages.insert(account.address.to_string(), account.restored());
@@ -292,10 +351,7 @@ pub(crate) fn marks(state: &AccountState<'_>) -> Result<HashSet<MessageMark>, Re
 
 /// Leaves only the messages that are not `old`, in any mailbox, and the mailboxes that have some.
 pub(crate) fn keep_new(had: &mut Vec<PastMailbox>, old: &HashSet<MessageMark>) {
-    had.retain_mut(|mailbox| {
-        mailbox.messages.retain(|message| !old.contains(&message.mark()));
-        !mailbox.messages.is_empty()
-    });
+    retain_messages(had, |message| !old.contains(&message.mark()));
 }
 
 /// Diverts mail from folders that have gained readers. Gives each folder a new UIDVALIDITY in case

@@ -2,14 +2,16 @@
 //!
 //! Three states are compared: the *fork*, which both histories share, the *end* of the abandoned
 //! one, and the live cluster. The cluster gets the mail that arrived between fork and end, and loses
-//! the access that was revoked between them. Nothing that grants access is copied. Every step can
-//! be repeated, so the history is forgotten only after a run without a problem.
+//! the access that was revoked between them. It also gets the legal holds, removals and kept mail.
+//! Nothing that grants access is copied. Every step can be repeated, so the history is forgotten only
+//! after a run without a problem.
 
 pub(crate) mod access;
 mod clients;
-mod differences;
+pub(crate) mod differences;
 pub(crate) mod fork;
 mod histories;
+pub(crate) mod legal_holds;
 pub(crate) mod mail;
 mod queue;
 mod report;
@@ -27,6 +29,7 @@ use mailrook_types::{Address, ShardId, Timestamp};
 use self::{
     access::{AccessComparison, LiveAccess},
     fork::{Activity, Fork, last_position},
+    legal_holds::NewLegalHolds,
     mail::AccountMerge,
 };
 pub(crate) use self::{
@@ -91,6 +94,11 @@ impl Merge<'_> {
         let mut report = MergeReport { dry_run: self.dry_run, ..MergeReport::default() };
         // Revocations wait neither for the lease nor for the shards.
         self.revoke(past, &mut report)?;
+        let holds = &match past.fork {
+            Fork::Absent => NewLegalHolds::default(),
+            fork => NewLegalHolds::read(past.at_end, fork.time())?,
+        };
+        let unset_holds = holds.set(self.server, past.at_end, &mut report)?;
         let lease = self.lease()?;
         if lease.is_some() && !report.is_complete() {
             // A concurrent merge may have caused the refusals.
@@ -107,8 +115,13 @@ impl Merge<'_> {
             report.problems.insert(format!("Some changes to accounts are lost: {}", gap.cause));
         }
         self.with_restore(past.source, past.at_end, lease.as_ref(), |restore| {
-            merge_shards(restore, history, past, &mut report)
+            merge_shards(restore, history, past, holds, &mut report)
         })?;
+        if !unset_holds.is_empty() {
+            // Their accounts and domains may have been recreated by now.
+            let problems = holds.set(self.server, past.at_end, &mut report)?;
+            report.problems.extend(problems);
+        }
         if let Some(at_fork) = past.at_fork {
             report.not_copied.extend(differences::between(at_fork, past.at_end)?);
         }
@@ -188,6 +201,7 @@ fn merge_shards(
     restore: &AccountRestore<'_>,
     history: &AbandonedHistory,
     past: Directories<'_>,
+    holds: &NewLegalHolds,
     report: &mut MergeReport,
 ) -> Result<(), RestoreError> {
     let (mut forks, mut activity) = (BTreeMap::new(), Activity::default());
@@ -204,7 +218,7 @@ fn merge_shards(
         activity.add(past.source, shard, &fork)?;
         forks.insert(shard, fork);
     }
-    let mut accounts = AccountMerge::new(restore, past, &forks, report);
+    let mut accounts = AccountMerge::new(restore, past, &forks, holds, report);
     let changed = accounts.changed(&activity)?;
     accounts.revoke_sharing(&changed, &activity)?;
     if !restore.dry_run {

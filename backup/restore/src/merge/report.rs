@@ -19,6 +19,8 @@ pub(crate) struct MergeReport {
     /// Number of messages that return to the queue, on hold.
     pub queued: usize,
     pub revoked: BTreeSet<String>,
+    /// Accounts and domains whose legal holds are set again.
+    pub legal_holds: BTreeSet<String>,
     /// Accounts that are recreated, without any access.
     pub recreated: BTreeSet<String>,
     /// Accounts whose new password is not copied.
@@ -26,12 +28,12 @@ pub(crate) struct MergeReport {
     /// Changes that the administrator may want to repeat.
     pub not_copied: BTreeSet<String>,
     pub notes: BTreeSet<String>,
-    /// Mail or revocations that are still missing.
+    /// Mail, revocations or legal holds that are still missing.
     pub problems: BTreeSet<String>,
 }
 
 impl MergeReport {
-    /// True if no mail and no revocation is missing.
+    /// True if no mail, revocation or legal hold is missing.
     pub(crate) fn is_complete(&self) -> bool {
         self.problems.is_empty()
     }
@@ -65,6 +67,7 @@ impl MergeReport {
             }
         };
         list(tense("Revoked again", "Would revoke again"), &self.revoked);
+        list(tense("Legal holds set again", "Would set legal holds again"), &self.legal_holds);
         let recreated = tense("Recreated without any access", "Would recreate without any access");
         list(recreated, &self.recreated);
         list("These accounts need a new password", &self.needs_password);

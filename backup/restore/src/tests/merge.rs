@@ -46,7 +46,7 @@ impl TestCluster {
         self.set_policy(key, Some(format!(r#"{{"id_token":"{subject}"}}"#).into_bytes()));
     }
 
-    fn set_policy(&mut self, key: PolicyKey, value: Option<Vec<u8>>) {
+    pub(super) fn set_policy(&mut self, key: PolicyKey, value: Option<Vec<u8>>) {
         let change = PolicyChange { key, version_before: None, value };
         let reply = self.meta(MetaCommand::ChangePolicies(vec![change]));
         assert!(matches!(reply, MetaReply::PoliciesChanged(_)), "{reply:?}");
