@@ -22,10 +22,8 @@ pub use account_sync::{
 };
 pub use backend::BackendProbe;
 pub use finding::{Finding, Severity, Subsystem};
+pub use mailrook_types::RESTORE_STAGING_PREFIX;
 pub use session::{
     BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,
     SessionsEnded, UnreachedNode, format_duration_ms,
 };
-
-/// Prefix of the temporary address under which a removed account is restored.
-pub const RESTORE_STAGING_PREFIX: &str = "restoring-";

@@ -12,6 +12,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+/// Prefix of the temporary address under which a removed account is restored.
+pub const RESTORE_STAGING_PREFIX: &str = "restoring-";
+
 /// Domain name in lower case, internationalised labels as A-labels (`xn--…`), so that equal domains are equal values.
 /// Address literals (`[192.0.2.1]`) are kept with their brackets.
 #[derive(

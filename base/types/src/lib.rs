@@ -31,7 +31,7 @@ mod uid;
 mod uid_set;
 mod usual_names;
 
-pub use address::{Address, AddressError, Domain, LocalPart, ReversePath};
+pub use address::{Address, AddressError, Domain, LocalPart, RESTORE_STAGING_PREFIX, ReversePath};
 pub use address_pattern::{AddressPattern, RewriteTarget};
 pub use call::{Call, ReplyDecoder, UnexpectedReply};
 pub use date::Date;

@@ -2,6 +2,9 @@
 
 use futures::{FutureExt, StreamExt, stream};
 use mailrook_meta::{MetaRefusal, TransactionEffects};
+use mailrook_retention::apply_retention;
+use mailrook_store_api::StoreError;
+use mailrook_types::{AccountId, Feature};
 
 use crate::StoreClient;
 
@@ -25,6 +28,7 @@ impl StoreClient {
             }
             for record in &effects.quota_changed {
                 updates.push(self.set_quota_on_shard(record).boxed());
+                updates.push(self.follow_retention(record.id).boxed());
             }
         }
         let mut results = stream::iter(updates).buffer_unordered(CONCURRENCY);
@@ -34,5 +38,13 @@ impl StoreClient {
                 return;
             }
         }
+    }
+
+    /// Applies the retention of an account whose domain may have changed.
+    async fn follow_retention(&self, account: AccountId) -> Result<(), StoreError> {
+        if self.is_enabled(Feature::KeptMail).await? {
+            apply_retention(self, self, account).await?;
+        }
+        Ok(())
     }
 }

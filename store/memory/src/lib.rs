@@ -338,6 +338,10 @@ impl MemoryCluster {
                     for record in &effects.quota_changed {
                         let change = AccountAdminOperation::SetQuota(self.quota_of(record)?);
                         self.change_whole(record.id, change)?;
+                        if self.0.level.load(Ordering::SeqCst) >= Feature::KeptMail.level() {
+                            let apply = mailrook_retention::apply_retention(self, self, record.id);
+                            apply.now_or_never().expect("in-memory calls never wait")?;
+                        }
                     }
                 }
             }

@@ -8,6 +8,7 @@ use mailrook_types::Feature;
 
 use crate::{
     AliasTarget, Credential, CredentialScope, DirectoryEdit, MetaCommand, MetaQuery, NewAccount,
+    PolicyChange, PolicyKind,
 };
 
 impl MetaCommand {
@@ -67,7 +68,9 @@ impl MetaCommand {
             | Self::SetDomainBackend { .. }
             | Self::AddAccountWithHome { .. } => Feature::Backends,
             Self::ReplaceVerifier { .. } => Feature::ForeignPasswords,
-            Self::ChangePolicies(..) => Feature::Policies,
+            Self::ChangePolicies(changes) => {
+                newest(changes.iter().map(PolicyChange::required_feature)).max(Feature::Policies)
+            }
             Self::AddDomainAlias { .. }
             | Self::RenameDomain { .. }
             | Self::RenameAccountWithAlias { .. } => Feature::DomainAliases,
@@ -129,12 +132,12 @@ impl DirectoryEdit {
         match self {
             Self::ExpectAccount { .. }
             | Self::ExpectPolicy { .. }
-            | Self::ChangePolicy(..)
             | Self::RenameAccount { .. }
             | Self::SetEnabled { .. }
             | Self::SetStorageQuota { .. }
             | Self::RemoveCredential { .. }
             | Self::RenameAlias { .. } => Feature::Transactions,
+            Self::ChangePolicy(change) => change.required_feature().max(Feature::Transactions),
             Self::AddAccount { account, .. } => account.required_feature(),
             Self::PutCredential { credential, .. } => credential.required_feature(),
             Self::AddAlias { targets, .. } | Self::SetTargets { targets, .. } => {
@@ -143,6 +146,16 @@ impl DirectoryEdit {
             Self::RemoveAlias { successor, .. } => {
                 newest(successor.iter().map(AliasTarget::required_feature))
             }
+        }
+    }
+}
+
+impl PolicyChange {
+    fn required_feature(&self) -> Feature {
+        // Older nodes would store a legal hold, but not enforce it.
+        match self.key.kind == PolicyKind::LEGAL_HOLD {
+            true => Feature::KeptMail,
+            false => Feature::Policies,
         }
     }
 }

@@ -27,6 +27,9 @@ impl CommandHandler<'_, '_> {
             super::credentials::check_credential(credential, self.feature_level()?)?;
         }
         self.check_home(&home)?;
+        if !home.is_here() {
+            self.refuse_held_domain(&new.address.domain)?;
+        }
         let shard = self.emptiest_shard()?;
 
         self.remove_default_alias(&new.address)?;
@@ -65,6 +68,7 @@ impl CommandHandler<'_, '_> {
 
     pub(super) fn remove_account(&mut self, address: Address) -> HandlerResult {
         let record = self.require_account(&address)?;
+        self.check_held_removal(&record)?;
         // Do this before removing the account, while its subaddresses still resolve to it.
         self.replace_target(&record.address, None)?;
         self.delete_account(record)
@@ -98,6 +102,7 @@ impl CommandHandler<'_, '_> {
     ) -> HandlerResult {
         self.atomically(|handler| {
             let record = handler.require_account(&address)?;
+            handler.check_held_removal(&record)?;
             handler.leave_groups(&record.address)?;
             let removed = handler.delete_account(record)?;
             handler.add_alias(address, targets)?;
@@ -157,9 +162,11 @@ impl CommandHandler<'_, '_> {
         Ok(reply)
     }
 
-    /// Refuses a new address in an alias domain, or in another domain that has no room.
+    /// Refuses a new address in an alias domain, in another domain that has no room, or that a legal
+    /// hold forbids.
     fn check_arrival(&self, record: &AccountRecord, to: &Address) -> Result<(), HandlerError> {
         let row = self.require_primary_domain(&to.domain)?;
+        self.check_held_rename(record, to)?;
         match record.address.domain == to.domain {
             true => Ok(()),
             false => self.check_room(&row, record.quota_storage_bytes),

@@ -62,6 +62,7 @@ impl CommandHandler<'_, '_> {
         let mut record = record.ok_or(MetaRefusal::AccountRemoved(account))?;
         check_epoch(epoch_before, record.home_epoch)?;
         self.check_home(&home)?;
+        self.check_held_home(&record, &home)?;
         if record.home != home {
             self.count_home(&record.home, -1)?;
             self.count_home(&home, 1)?;
@@ -81,6 +82,7 @@ impl CommandHandler<'_, '_> {
     ) -> HandlerResult {
         let mut row = self.require_primary_domain(&domain)?;
         if let Some(name) = &backend {
+            self.refuse_held_domain(&domain)?;
             let record = self.require_backend(name)?;
             let added = u64::from(row.record.backend != backend);
             check_unique_logins(&record.backend, record.domains + added)?;

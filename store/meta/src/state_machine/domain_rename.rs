@@ -81,6 +81,9 @@ impl CommandHandler<'_, '_> {
             false => self.unused_domain(&to)?,
         };
         self.check_limits_follow(&from, &to)?;
+        // The records move before the accounts, which would be without their legal hold meanwhile.
+        self.refuse_held_domain(&from)?;
+        self.refuse_held_domain(&to)?;
         let mut inherited = std::mem::take(&mut old.record.alias_domains);
         inherited.retain(|alias| *alias != to);
         check_alias_count(new.record.alias_domains.len() + 1 + inherited.len())?;

@@ -27,6 +27,7 @@ impl CommandHandler<'_, '_> {
 
     pub(super) fn remove_domain(&mut self, domain: Domain) -> HandlerResult {
         let mut row = self.require_domain(&domain)?;
+        self.refuse_held_domain(&domain)?;
         self.refuse_addresses(&row)?;
         self.check_alias_removal(&row.record)?;
         self.remove_leftover_aliases(&mut row)?;

@@ -15,6 +15,7 @@ mod domain_rename;
 mod domains;
 mod draft;
 mod foreign_passwords;
+mod legal_holds;
 mod nodes;
 mod operations;
 mod placement;

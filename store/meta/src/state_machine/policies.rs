@@ -121,6 +121,9 @@ impl CommandHandler<'_, '_> {
             {
                 self.require_primary_domain(domain)?;
             }
+            if change.key.kind == PolicyKind::LEGAL_HOLD && now == 0 {
+                self.check_legal_hold(&change.key.owner)?;
+            }
             *added.entry(change.key.kind).or_default() += u64::from(now == 0);
         }
         for (kind, added) in added {

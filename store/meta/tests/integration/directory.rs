@@ -5,6 +5,7 @@
 mod backends;
 mod domain_aliases;
 mod domain_limits;
+mod legal_holds;
 mod policies;
 mod postmaster;
 mod transactions;
