@@ -827,6 +827,27 @@ operations! {
             subject: Some(address.to_string());
         }
 
+        /// Restores one page of the deleted mail that an account keeps, and counts it by mailbox.
+        /// Needs no backup. Repeating a request creates no duplicates.
+        RestoreDeleted {
+            selection: crate::DeletedMailSelection,
+            /// True to count without restoring.
+            #[serde(default)]
+            dry_run: bool,
+            /// `next` of the previous page.
+            #[serde(default)]
+            cursor: Option<u64>,
+        } => {
+            operation: write "restore-deleted" in Mailboxes;
+            call: restore_deleted -> crate::DeletedMailReport;
+            reply: DeletedMail { deleted_mail } => *deleted_mail;
+            permission: Support;
+            targets: [Target::Subject(&selection.address)];
+            audit: true;
+            subject: Some(selection.describe(*dry_run));
+            series: cursor.is_some();
+        }
+
         /// Shows the shard and nodes that hold an account.
         MailboxWhere { address: Address } => {
             operation: read "mailbox-where" in Mailboxes;
@@ -1984,6 +2005,8 @@ pub enum AdminReply {
     Trace { trace_reply: Box<TraceReply> },
     /// Snapshots, or the state of a folder restore.
     FolderRestore { folder_restore_reply: FolderRestoreReply },
+    /// Counts of deleted mail that was restored.
+    DeletedMail { deleted_mail: Box<crate::DeletedMailReport> },
     /// Administrators and API tokens.
     Administrator { administrator_reply: Box<AdministratorReply> },
     /// Limits, suspension or usage of a domain.

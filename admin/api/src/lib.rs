@@ -29,6 +29,7 @@ mod commands;
 mod console_session;
 mod counted;
 mod delegation;
+mod deleted_mail;
 mod dkim;
 mod dns_record;
 mod erasure;
@@ -106,8 +107,9 @@ pub use console_session::{
     CONSOLE_COOKIE, ConsoleSession, SignInOptions, SignInRefusal, SignInRequest,
 };
 pub use counted::counted;
+pub use deleted_mail::{DeletedFolder, DeletedMailReport, DeletedMailSelection};
 pub use dns_record::{CheckedDnsRecord, DnsCheck, DnsRecord, DnsVerdict, quoted, zone_text};
-pub use erasure::{ErasureGap, ErasureReport};
+pub use erasure::{ErasureGap, ErasureReport, KeptMailTotals};
 pub use lockout::AccountLockout;
 pub use mailrook_admin_types::*;
 pub use memory::NodeMemory;

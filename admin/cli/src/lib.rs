@@ -21,6 +21,7 @@ mod certificate;
 mod cluster;
 pub mod confirm;
 mod delegation;
+pub mod deleted_mail;
 mod delimiter;
 mod dependents;
 mod dkim;
@@ -34,6 +35,7 @@ mod forward;
 mod if_missing;
 mod journal;
 mod json_names;
+mod legal_hold;
 mod lockout;
 mod mailbox;
 mod memory;
@@ -154,6 +156,9 @@ pub enum ServerCommand {
     /// Send copies of all mail to an archive
     #[command(subcommand)]
     Journal(journal::Command),
+    /// Preserve the deleted mail of an account or a domain
+    #[command(subcommand)]
+    LegalHold(legal_hold::Command),
     /// Set the prefixes and the separator of mailbox names in IMAP and Sieve
     #[command(subcommand)]
     Namespace(namespace::Command),
@@ -222,6 +227,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Session(command) => session::run(command, context),
         ServerCommand::Sending(command) => sending::run(command, context),
         ServerCommand::Journal(command) => journal::run(command, context),
+        ServerCommand::LegalHold(command) => legal_hold::run(command, context),
         ServerCommand::Namespace(command) => namespace::run(command, context),
         ServerCommand::Queue(command) => queue::run(command, context),
         ServerCommand::Trace(arguments) => trace::run(arguments, context),

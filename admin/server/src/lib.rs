@@ -25,6 +25,7 @@ mod bayes;
 mod browser_sessions;
 mod cluster;
 mod delegation;
+mod deleted_mail;
 mod delimiters;
 mod disabling;
 mod dkim;
@@ -36,6 +37,8 @@ mod folder_restore;
 mod hosting;
 mod http;
 mod journal;
+mod legal_hold;
+mod legal_hold_checks;
 mod lifecycle;
 mod listing;
 mod lockout;
@@ -105,7 +108,10 @@ pub use queue::{
     postmaster_problem, quarantine_problem, queue_status, undeliverable_backlog,
     undeliverable_totals,
 };
-pub use quota::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
+pub use quota::{
+    KeptSummary, QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, held_mail_problem,
+    keep_deleted_on_new_site, quota_summary,
+};
 pub use records::{PublicSite, mx_hosts};
 pub use reports::REPORT_COLLECTION_TICK;
 use request_handler::AdminError;

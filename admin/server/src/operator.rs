@@ -35,7 +35,7 @@ impl Operator<'_> {
 impl RequestHandler {
     /// Handles a request that is already authorized. Requests that place or end holds, or that
     /// disable or enable accounts or create tokens, record the caller. Those that describe
-    /// settings keep to the caller's scope.
+    /// settings, or that search, keep to what the caller may see.
     pub(crate) async fn handle_by(&self, by: Operator<'_>, request: AdminRequest) -> AdminResult {
         check_request(&request).map_err(AdminError::Invalid)?;
         match request {
@@ -64,6 +64,8 @@ impl RequestHandler {
                 Box::pin(self.lock_out(by, &address, &password)).await
             }
             AdminRequest::Sending(request) => Box::pin(self.handle_sending(by, request)).await,
+            AdminRequest::Message(request) => Box::pin(self.handle_message(by, request)).await,
+            AdminRequest::Trace(request) => Box::pin(self.handle_trace(by, request)).await,
             request => self.handle(request).await,
         }
     }

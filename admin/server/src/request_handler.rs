@@ -235,6 +235,7 @@ impl RequestHandler {
 
     async fn handle_unboxed(&self, request: AdminRequest) -> AdminResult {
         crate::request_checks::check_request(&request).map_err(AdminError::Invalid)?;
+        Box::pin(self.check_legal_holds(&request)).await?;
         Box::pin(self.check_not_synced(&request)).await?;
         Box::pin(self.check_releases_no_mail(&request)).await?;
         Box::pin(self.keep_site_domain(&request)).await?;
@@ -285,6 +286,9 @@ impl RequestHandler {
             }
             AdminRequest::Rule(request) => Box::pin(self.handle_rule(request)).await,
             AdminRequest::MailboxList { address } => self.mailboxes(address).await,
+            AdminRequest::RestoreDeleted { selection, dry_run, cursor } => {
+                Box::pin(self.restore_deleted(selection, dry_run, cursor)).await
+            }
             AdminRequest::MailboxWhere { address } => self.locate_account(address).await,
             AdminRequest::MailboxShare { owner, mailbox, with, rights } => {
                 self.share(&owner, &mailbox, &with, &rights).await
@@ -313,7 +317,9 @@ impl RequestHandler {
             },
             AdminRequest::DomainDnsCheck { domain } => Box::pin(self.check_dns(&domain)).await,
             AdminRequest::Health => Ok(AdminReply::Health { health: self.host.health() }),
-            AdminRequest::Trace(request) => Box::pin(self.handle_trace(request)).await,
+            AdminRequest::Trace(request) => {
+                Box::pin(self.handle_trace(Operator::SITE, request)).await
+            }
             AdminRequest::Doctor { domain, try_out } => self.diagnose(domain, try_out).await,
             AdminRequest::CertificateRenew { name, new_key } => {
                 let note = self.host.renew_certificates(name, new_key).await?;
@@ -337,7 +343,10 @@ impl RequestHandler {
             },
             AdminRequest::Restore { user, step } => self.take_restore_step(&user, step).await,
             AdminRequest::EraseDeleted { no_wait } => {
-                Ok(AdminReply::Erasure { erasure: self.host.erase_deleted(no_wait).await? })
+                // Mail that ends during the erasure is not erased by it.
+                let kept = Box::pin(self.kept_mail_totals()).await;
+                let erasure = ErasureReport { kept, ..self.host.erase_deleted(no_wait).await? };
+                Ok(AdminReply::Erasure { erasure })
             }
             AdminRequest::ClearErrors => {
                 self.host.clear_errors();
@@ -354,8 +363,11 @@ impl RequestHandler {
             AdminRequest::Hosting(request) => Box::pin(self.handle_hosting(request)).await,
             AdminRequest::Settings(request) => Box::pin(self.list_settings(request)).await,
             AdminRequest::Journal(request) => Box::pin(self.handle_journal(request)).await,
+            AdminRequest::LegalHold(request) => Box::pin(self.handle_legal_hold(request)).await,
             AdminRequest::Namespace(request) => Box::pin(self.handle_namespace(request)).await,
-            AdminRequest::Message(request) => Box::pin(self.handle_message(request)).await,
+            AdminRequest::Message(request) => {
+                Box::pin(self.handle_message(Operator::SITE, request)).await
+            }
             account @ (AdminRequest::AccountAdd { .. }
             | AdminRequest::AccountShow { .. }
             | AdminRequest::AccountQuota { .. }) => {
@@ -421,9 +433,11 @@ impl RequestHandler {
             AdminRequest::AccountShow { address } => {
                 let record = self.known_account(&address).await?;
                 let usage = self.mailstore.quota(record.id).await?;
+                let kept_bytes = Box::pin(self.kept_bytes(record.id)).await?;
                 let usage = usage.map(|usage| AccountUsage {
                     bytes: usage.storage_bytes,
                     messages: usage.messages,
+                    kept_bytes,
                 });
                 let sieve = match usage {
                     Some(_) => Some(self.describe_sieve(record.id).await?),

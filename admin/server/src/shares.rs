@@ -155,15 +155,17 @@ impl RequestHandler {
         if let Some(record) = &record {
             self.check_rename_at_backend(record).await?;
         }
-        let shares = match record {
-            Some(record) if record.address.domain != to.domain => {
-                Some(RevokedDomainAccess::revoke(&*self.mailstore, record.id).await?)
-            }
-            _ => None,
+        let moved = record.filter(|record| record.address.domain != to.domain).map(|of| of.id);
+        let shares = match moved {
+            Some(account) => Some(RevokedDomainAccess::revoke(&*self.mailstore, account).await?),
+            None => None,
         };
         let renamed = self.change(command(from, to)).await;
         if let (Err(AdminError::Refused(_)), Some(shares)) = (&renamed, shares) {
             shares.restore(&*self.mailstore).await?;
+        }
+        if let Some(account) = moved.filter(|_| renamed.is_ok()) {
+            Box::pin(self.follow_domain_retention(account)).await?;
         }
         renamed
     }

@@ -16,6 +16,7 @@ mod escalation;
 mod held_mail;
 mod identity;
 mod leaving;
+mod legal_holds;
 mod lifecycle;
 mod listing;
 mod lockout;

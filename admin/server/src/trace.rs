@@ -20,6 +20,8 @@ use tokio::time::timeout;
 
 use super::{
     access::DomainScope,
+    legal_hold_checks::without_legal_holds,
+    operator::Operator,
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
@@ -33,16 +35,13 @@ const AUDIT_PAGE: usize = 100;
 const ALIASES_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RequestHandler {
-    pub(super) async fn handle_trace(&self, request: TraceRequest) -> AdminResult {
-        self.handle_trace_in(&DomainScope::SITE, request).await
-    }
-
-    /// Handles a request. Searches match and return only what is visible in `scope`.
-    pub(super) async fn handle_trace_in(
+    /// Handles a request. Searches match and return only what the caller may see.
+    pub(super) async fn handle_trace(
         &self,
-        scope: &DomainScope,
+        by: Operator<'_>,
         request: TraceRequest,
     ) -> AdminResult {
+        let scope = by.scope;
         let reply = match request {
             TraceRequest::Search { query, subject, since_ms, until_ms, limit } => {
                 if !(1..=TRACED_MESSAGES_MAX).contains(&limit) {
@@ -73,7 +72,10 @@ impl RequestHandler {
                 let former = timeout(ALIASES_TIMEOUT, self.former_names(scope, &text)).await;
                 let former = former.ok().and_then(Result::ok).unwrap_or_default();
                 texts.push(text);
-                let visible = |entry: &AuditEntry| scope.visible_entry(audit_entry_info(entry));
+                let visible = |entry: &AuditEntry| match by.has_site_role {
+                    true => Some(audit_entry_info(entry)),
+                    false => scope.visible_entry(without_legal_holds(audit_entry_info(entry))?),
+                };
                 let select = |entry: &AuditEntry| {
                     visible(entry).is_some_and(|entry| {
                         texts.iter().any(|text| contains(&entry, text))

@@ -10,6 +10,7 @@ use mailrook_admin_api::{
 };
 use mailrook_admin_host::{AdminError, MigrationHost};
 use mailrook_migrate_sync::{Exceptions, Finding, StoredNote, SyncError};
+use mailrook_retention::RetentionPolicy;
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
     meta::{AccountHome, AccountRecord, BackendSecret, ExternalHome, MetaRefusal, meta_command},
@@ -382,6 +383,11 @@ impl MigrationService {
         held_back: &BTreeMap<AccountId, String>,
     ) -> Result<Option<MigrationPreview>, Refusal> {
         let account = self.account(user).await?;
+        if matches!(action, MigrationAction::Rollback { .. })
+            && RetentionPolicy::read(&*self.directory, &account).await?.has_legal_hold
+        {
+            return refused("the account is under a legal hold; see `mailrook legal-hold list`");
+        }
         let change = |record: Option<Migration>| {
             let mut record = match record {
                 Some(record) => record,

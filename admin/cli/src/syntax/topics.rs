@@ -17,9 +17,9 @@ const TOPICS: &[(&str, &[Row])] = &[
     (
         "Mail flow",
         &[
-            ("queue, sending", "Outbound queue and holds; limits and relay hosts"),
+            ("queue, sending, trace", "Outbound queue, holds; limits, relays; follow a delivery"),
             ("rule, sieve, bayes", "Access rules; Sieve scripts; spam filter training"),
-            ("trace, message", "Follow a delivery; search or remove stored mail"),
+            ("message, legal-hold", "Search or remove stored mail; preserve deleted mail"),
             ("journal, sendmail", "Copy all mail to an archive; send a message"),
         ],
     ),

@@ -146,6 +146,7 @@ impl RequestHandler {
         if grant.role != Role::Domain {
             remove_subjects(&mut reply);
         }
+        crate::quota::hide_legal_holds(&mut reply);
         Ok(reply)
     }
 
@@ -228,10 +229,7 @@ impl ScopedHandler<'_> {
                 let oldest_ms = self.scope.records().map(|of| of.created.0).min();
                 let request =
                     TraceRequest::Audit { text, since_ms: since_ms.max(oldest_ms), until_ms };
-                Box::pin(self.handler.handle_trace_in(&self.scope, request)).await
-            }
-            AdminRequest::Trace(request @ TraceRequest::Search { .. }) => {
-                Box::pin(self.handler.handle_trace_in(&self.scope, request)).await
+                self.pass_on(AdminRequest::Trace(request)).await
             }
             request => self.pass_on(request).await,
         }

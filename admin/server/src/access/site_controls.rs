@@ -28,7 +28,8 @@ const UNITS: [&str; 2] = ["bytes", "messages"];
 
 impl ScopedHandler<'_> {
     /// Refuses a removal, a rename or a change of an alias that would free an account, or its
-    /// address, from a journal, a hold, a disable, a suspension or an enforced rule of the site.
+    /// address, from a journal, a hold, a legal hold, a disable, a suspension or an enforced rule of
+    /// the site.
     pub(super) async fn check_site_controls(&self, request: &AdminRequest) -> CheckResult {
         let (address, to, verb) = match request {
             AdminRequest::AccountRemove { address, .. } => (address, None, "removing"),
@@ -55,6 +56,7 @@ impl ScopedHandler<'_> {
         let (hold, _) = HoldRecord::fetch(directory, record.id).await?;
         let mut is_controlled = hold.hold.is_some_and(|hold| hold.domain.is_none())
             || self.has_journal(PolicySubject::Account(record.id)).await?
+            || self.handler.forbidding_legal_hold(request).await?.is_some()
             || self.is_disabled_by_site(&record).await?;
         // A domain rename moves the journals to the new name before it moves the accounts.
         let domain = directory.canonical_domain(&canonical.domain).await?;
@@ -70,7 +72,7 @@ impl ScopedHandler<'_> {
             is_controlled |= self.changes_enforced_rules(&canonical, to).await?;
         }
         match is_controlled {
-            // The text does not reveal a journal, which may be part of an investigation.
+            // The text does not reveal a journal or a legal hold, which may be part of an investigation.
             true => Err(denial(Permission::Site, &format!("{verb} {address}"))),
             false => Ok(()),
         }

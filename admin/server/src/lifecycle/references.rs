@@ -217,6 +217,8 @@ impl RequestHandler {
             .filter(|key| key.kind != PolicyKind::DEFAULT_ALIAS)
             .filter(|key| key.kind != PolicyKind::FORMER_ADDRESS)
             .filter(|key| key.kind != PolicyKind::PASSWORD_SETTERS)
+            // Even a note about hidden settings would reveal it to a lesser role.
+            .filter(|key| key.kind != PolicyKind::LEGAL_HOLD)
             .partition(|key| key.kind == PolicyKind::RULE);
         let mut found = Vec::new();
         match rules.len() {

@@ -13,7 +13,10 @@ use mailrook_net::ShutdownTrigger;
 use mailrook_shared_state::table_ids::MIGRATIONS;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables,
-    meta::{AccountHome, BackendSecret, ExternalHome, meta_command},
+    meta::{
+        AccountHome, BackendSecret, ExternalHome, PolicyChange, PolicyKey, PolicyKind,
+        PolicySubject, meta_command,
+    },
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -127,6 +130,16 @@ async fn rollback_replaces_the_counts_and_shares_of_the_cutover() {
     let messages = world.mail.lock().here.len() as u64;
     assert_eq!((info.messages, info.messages_total), (messages, messages));
     assert!(info.notes.is_empty(), "{:?}", info.notes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_is_refused_under_a_legal_hold() {
+    let (world, _node) = following().await;
+    world.change(CUTOVER).await;
+    let key = PolicyKey::of(PolicyKind::LEGAL_HOLD, PolicySubject::Account(world.account));
+    let hold = PolicyChange { key, version_before: None, value: Some(b"{}".to_vec()) };
+    world.cluster.write(meta_command::change_policies(vec![hold])).await.unwrap().unwrap();
+    assert!(world.request(ROLLBACK).await.error.unwrap().contains("legal hold"));
 }
 
 #[tokio::test(start_paused = true)]

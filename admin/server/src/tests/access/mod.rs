@@ -1,11 +1,13 @@
 //! Calls every operation with every role, through the HTTP router and with real tokens.
 
 mod cases;
+mod deleted_mail;
 mod drafts;
 mod former_addresses;
 mod holds;
 pub(super) mod host;
 mod hosting;
+mod legal_holds;
 mod postmaster;
 mod promotion;
 mod reach;

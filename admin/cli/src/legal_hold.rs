@@ -1,0 +1,141 @@
+//! `mailrook legal-hold …`
+
+use clap::{Args, Subcommand};
+use mailrook_admin_api::{LegalHoldInfo, LegalHoldOutcome, LegalHoldRequest, LegalHoldScope};
+use mailrook_types::{Address, Domain};
+use serde_json::json;
+
+use super::{
+    CliError, Context,
+    confirm::confirm,
+    names::{parse_address, parse_domain},
+    output::{counted, human_bytes, table},
+};
+
+/// Subcommands of `mailrook legal-hold`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Preserve all mail that is deleted from an account or a domain
+    #[command(after_help = "Examples:\n  \
+         mailrook legal-hold set --account alice@example.org --reason \"case 17\"\n  \
+         mailrook legal-hold set --domain example.org")]
+    Set {
+        #[command(flatten)]
+        scope: HeldScope,
+        /// Note such as a case number
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// End a legal hold, so that its mail can expire
+    #[command(after_help = "Examples:\n  mailrook legal-hold lift --account alice@example.org")]
+    Lift {
+        #[command(flatten)]
+        scope: HeldScope,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// List the legal holds
+    #[command(after_help = "Examples:\n  mailrook legal-hold list")]
+    List,
+}
+
+/// Account or domain of a legal hold.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub struct HeldScope {
+    /// Apply to this account
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    account: Option<Address>,
+    /// Apply to all accounts of this domain, also future ones
+    #[arg(long, value_parser = parse_domain)]
+    domain: Option<Domain>,
+}
+
+impl HeldScope {
+    fn selected(self) -> Result<LegalHoldScope, CliError> {
+        (self.account.map(LegalHoldScope::Account))
+            .or(self.domain.map(LegalHoldScope::Domain))
+            .ok_or_else(|| CliError::Usage("specify --account or --domain".to_owned()))
+    }
+}
+
+/// Runs the command.
+pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
+    match command {
+        Command::Set { scope, reason } => {
+            let call = LegalHoldRequest::set(scope.selected()?, reason.unwrap_or_default());
+            let outcome = context.send(call)?;
+            let accounts = counted(outcome.held_accounts, "account", "accounts");
+            let text = format!("The legal hold on {} is in force for {accounts}.", outcome.scope);
+            context.output.print(&outcome, || text);
+        }
+        Command::Lift { scope, yes } => {
+            let scope = scope.selected()?;
+            if !yes {
+                let preview = context.send(LegalHoldRequest::lift(scope.clone(), true))?;
+                if preview.changed {
+                    let effects = lift_effects(&preview);
+                    confirm(&format!("Lift the legal hold on {scope}?{effects} Proceed?"))?;
+                }
+            }
+            let outcome = context.send(LegalHoldRequest::lift(scope, false))?;
+            let done = match outcome.changed {
+                true => format!("Lifted the legal hold on {}.", outcome.scope),
+                false => format!("{} has no legal hold of its own.", outcome.scope),
+            };
+            context.output.print(&outcome, || format!("{done}{}", lift_effects(&outcome)));
+        }
+        Command::List => {
+            let holds = context.send(LegalHoldRequest::list())?;
+            let row = |hold: &LegalHoldInfo| {
+                vec![hold.scope.to_string(), hold.modified.clone(), hold.reason.clone()]
+            };
+            let rows: Vec<Vec<String>> = holds.iter().map(row).collect();
+            let text = table(&["MAIL OF", "CHANGED", "REASON"], &rows, "There are no legal holds.");
+            context.output.print(&json!({"legal_holds": holds}), || text);
+        }
+    }
+    Ok(())
+}
+
+/// Says which mail loses its legal hold, and which keeps another. Each sentence begins with a space.
+fn lift_effects(outcome: &LegalHoldOutcome) -> String {
+    let mut text = String::new();
+    if outcome.changed && outcome.released_messages > 0 {
+        text += &format!(
+            " The autoexpunge sweep may end up to {} ({}) for good.",
+            counted(outcome.released_messages, "kept message", "kept messages"),
+            human_bytes(outcome.released_bytes)
+        );
+    }
+    match (&outcome.scope, outcome.held_accounts) {
+        (_, 0) => text,
+        (LegalHoldScope::Account(address), _) => {
+            format!("{text} The legal hold on {} still covers the account.", address.domain)
+        }
+        (LegalHoldScope::Domain(_), count) => {
+            let accounts = counted(count, "account keeps its", "accounts keep their");
+            format!("{text} {accounts} own legal hold.")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifting_names_the_released_mail_and_the_remaining_legal_holds() {
+        let effects = |scope, held_accounts: u64, released_messages: u64| {
+            let outcome = json!({"scope": scope, "changed": true, "held_accounts": held_accounts,
+                "released_messages": released_messages, "released_bytes": 10});
+            lift_effects(&serde_json::from_value(outcome).unwrap())
+        };
+        let covered = effects(json!({"account": "ann@a.test"}), 1, 0);
+        assert_eq!(covered, " The legal hold on a.test still covers the account.");
+        let released = effects(json!({"domain": "a.test"}), 2, 3);
+        assert!(released.contains("up to 3 kept messages"), "{released}");
+        assert!(released.ends_with("2 accounts keep their own legal hold."), "{released}");
+    }
+}

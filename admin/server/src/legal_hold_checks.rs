@@ -1,0 +1,88 @@
+//! Effects of legal holds on other requests, and their secrecy.
+//!
+//! The directory has the last word on each refusal, but gives no cause. The check here comes before
+//! a request's preparations, and tells the site role why.
+
+use mailrook_admin_api::{AdminRequest, AuditEntryInfo, LifecycleRequest, RESTORE_STAGING_PREFIX};
+use mailrook_policies as policies;
+use mailrook_retention::{LegalHold, apply_retention};
+use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
+use mailrook_types::{AccountId, Feature};
+
+use crate::request_handler::{AdminError, RequestHandler};
+
+impl RequestHandler {
+    /// Refuses a request that a legal hold forbids. Access control has already denied it to lesser
+    /// roles, in other words.
+    pub(crate) async fn check_legal_holds(&self, request: &AdminRequest) -> Result<(), AdminError> {
+        match self.forbidding_legal_hold(request).await? {
+            Some(name) => Err(AdminError::Refused(format!(
+                "{name} is under a legal hold, which forbids this; see `mailrook legal-hold list`"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the account or domain whose legal hold forbids a request.
+    pub(crate) async fn forbidding_legal_hold(
+        &self,
+        request: &AdminRequest,
+    ) -> Result<Option<String>, AdminError> {
+        use LifecycleRequest::{AccountRename, DomainRename, DomainRenamePlan};
+        let mut owners = Vec::new();
+        let domains = match request {
+            AdminRequest::AccountRemove { address, .. }
+            | AdminRequest::AccountHome { address, backend: Some(_), .. }
+                if !address.local.as_str().starts_with(RESTORE_STAGING_PREFIX) =>
+            {
+                let Some(record) = self.directory.account_by_address(address).await? else {
+                    return Ok(None);
+                };
+                owners.push((address.to_string(), PolicySubject::Account(record.id)));
+                vec![&address.domain]
+            }
+            AdminRequest::AccountRename { from, to }
+            | AdminRequest::Lifecycle(AccountRename { from, to, .. })
+                if from.domain != to.domain =>
+            {
+                let record = self.directory.account_by_address(from).await?;
+                Vec::from_iter(record.map(|_| &from.domain))
+            }
+            AdminRequest::DomainRemove { domain }
+            | AdminRequest::DomainBackend { domain, backend: Some(_), .. } => vec![domain],
+            AdminRequest::Lifecycle(DomainRenamePlan { from, to } | DomainRename { from, to }) => {
+                vec![from, to]
+            }
+            _ => return Ok(None),
+        };
+        for domain in domains {
+            owners.push((domain.to_string(), PolicySubject::Domain(domain.clone())));
+        }
+        for (name, owner) in owners {
+            let key = PolicyKey::of(PolicyKind::LEGAL_HOLD, owner);
+            if policies::get::<LegalHold>(&*self.directory, key).await?.is_some() {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Gives a renamed account the retention of its new domain, which may have a legal hold.
+    pub(crate) async fn follow_domain_retention(&self, id: AccountId) -> Result<(), AdminError> {
+        if self.mailstore.has_feature(Feature::KeptMail).await?
+            && let Err(error) = apply_retention(&*self.directory, &*self.mailstore, id).await
+        {
+            return Err(AdminError::Unavailable(format!(
+                "the account was renamed, but gets its new domain's settings for deleted mail only \
+                 with the next autoexpunge sweep: {error}"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Returns an audit entry as a lesser role may see it: with no mention of a legal hold.
+pub(crate) fn without_legal_holds(mut entry: AuditEntryInfo) -> Option<AuditEntryInfo> {
+    entry.error.take_if(|error| error.contains("legal hold"));
+    (!entry.command.starts_with("legal-hold-")).then_some(entry)
+}
