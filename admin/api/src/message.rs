@@ -3,7 +3,7 @@
 use mailrook_types::{AccountId, Address, Domain, MailboxId, Timestamp, Uid, UidSet, UidValidity};
 use serde::{Deserialize, Serialize};
 
-use crate::{Target, operation::operations};
+use crate::{Target, audit::some, operation::operations};
 
 /// Maximum number of messages that one request removes.
 pub const MESSAGES_REMOVED_MAX: usize = 1000;
@@ -59,7 +59,7 @@ operations! {
             series: true;
         }
 
-        /// Expunges messages that a search has found.
+        /// Expunges messages that a search has found. They are not kept, except under a legal hold.
         Remove {
             location: MailboxLocation,
             /// UIDs of the messages to expunge, at most 1,000.
@@ -76,6 +76,23 @@ operations! {
                 location.account, location.mailbox, location.uid_validity
             ));
         }
+
+        /// Removes all of an account's messages with these bodies, kept mail included, and makes
+        /// restores skip them. `recover` carries earlier removals over with it.
+        MarkRemoved {
+            account: Address,
+            /// BLAKE3 digests of the bodies in hexadecimal, at most 1,000.
+            bodies: Vec<String>,
+        } => {
+            operation: write "mark-removed" in Messages;
+            call: mark_removed -> u64;
+            reply: Marked(marked) => marked;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!("{account}, bodies {}", some(bodies)));
+            deadline: None;
+        }
     }
 }
 
@@ -86,7 +103,7 @@ operations! {
 pub struct MessageSearch {
     pub domain: Option<Domain>,
     pub accounts: Vec<Address>,
-    /// Full name of the only mailbox to search in each account.
+    /// Full name of the only mailbox to search in each account; for kept mail, its former folder.
     pub mailbox: Option<String>,
     /// Sender in `From`. An address (with its subaddresses) or `@domain` matches exactly, and other
     /// text as a substring.
@@ -132,6 +149,8 @@ pub enum MessageReply {
     Removed(UidSet),
     /// Part of a message.
     Chunk(MessageChunk),
+    /// Number of bodies that were not marked as removed before.
+    Marked(u64),
 }
 
 /// Part of a stored message.
@@ -185,6 +204,33 @@ pub struct FoundMessage {
     /// True if the message has the flag `\Seen`.
     pub read: bool,
     pub bytes: u32,
+    /// Set for kept mail. All kept mail of an account has the same location.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<KeptMessageInfo>,
+}
+
+/// Origin of a kept message: one that was deleted, but is still stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct KeptMessageInfo {
+    /// Folder that the message was in before it went to Trash.
+    pub folder: String,
+    /// Time of deletion (RFC 3339).
+    pub deleted: String,
+    pub kind: KeptMessageKind,
+}
+
+/// Way in which a kept message was deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum KeptMessageKind {
+    /// A user or the expiry has expunged it.
+    Deleted,
+    /// It was expunged from Drafts under a legal hold.
+    Draft,
+    /// An administrator has removed it, and a legal hold has preserved it.
+    Removed,
 }
 
 /// An account or domain whose mail could not be searched.
@@ -194,6 +240,12 @@ pub struct UnsearchedMail {
     /// Address of the account, or `@domain` for users who have no account in this cluster.
     pub account: String,
     pub reason: String,
+}
+
+impl MailboxLocation {
+    /// Mailbox ID of an account's kept mail: the highest integer that is exact in JavaScript, so that
+    /// it follows all real mailboxes.
+    pub const KEPT_ID: MailboxId = MailboxId((1 << 53) - 1);
 }
 
 impl MessageSearch {

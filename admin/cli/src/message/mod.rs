@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminCall, FoundMessage, MailboxLocation, MessagePage, MessageRequest, MessageSearch, Pages,
+    AdminCall, FoundMessage, KeptMessageKind, MailboxLocation, MessagePage, MessageRequest,
+    MessageSearch, Pages,
 };
 use mailrook_types::{Address, Domain, Timestamp, UidSet};
 
@@ -131,14 +132,16 @@ pub fn find(
         let (account, reason) = (&left_out.account, &left_out.reason);
         (context.output).warn(&format!("not searched: {account}: {reason}"));
     }
-    if let Some(name) = search.mailbox.filter(|_| all.searched_mailboxes == 0) {
+    if let Some(name) =
+        search.mailbox.filter(|_| all.searched_mailboxes == 0 && all.messages.is_empty())
+    {
         (context.output).warn(&format!("no searched account has a mailbox {name:?}"));
     }
     Ok(all)
 }
 
 /// Groups the results by mailbox.
-pub fn by_mailbox(found: &MessagePage) -> BTreeMap<&MailboxLocation, UidSet> {
+fn by_mailbox(found: &MessagePage) -> BTreeMap<&MailboxLocation, UidSet> {
     let mut mailboxes: BTreeMap<_, UidSet> = BTreeMap::new();
     for message in &found.messages {
         let uids = mailboxes.entry(&message.location).or_default();
@@ -164,7 +167,7 @@ fn results_text(found: &MessagePage) -> String {
     let row = |message: &FoundMessage| {
         vec![
             message.location.account.to_string(),
-            message.location.mailbox.clone(),
+            mailbox_text(message),
             message.uid.to_string(),
             message.date.clone(),
             if message.read { "yes" } else { "no" }.to_owned(),
@@ -182,6 +185,18 @@ fn results_text(found: &MessagePage) -> String {
         counted(found.searched_mailboxes, "mailbox", "mailboxes"),
         counted(found.searched_accounts, "account", "accounts"),
     )
+}
+
+/// Names a message's mailbox or, for kept mail, its former folder.
+fn mailbox_text(message: &FoundMessage) -> String {
+    let Some(kept) = &message.kept else {
+        return message.location.mailbox.clone();
+    };
+    let note = match kept.kind {
+        KeptMessageKind::Deleted | KeptMessageKind::Draft => "kept",
+        KeptMessageKind::Removed => "kept, removed",
+    };
+    format!("{} ({note})", kept.folder)
 }
 
 #[cfg(test)]

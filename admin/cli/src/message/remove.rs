@@ -2,8 +2,8 @@
 
 use clap::Args;
 use mailrook_admin_api::{
-    FoundMessage, JournalRequest, MESSAGES_REMOVED_MAX, MailboxLocation, MessagePage,
-    MessageRequest,
+    FoundMessage, JournalRequest, KeptMessageKind, MESSAGES_REMOVED_MAX, MailboxLocation,
+    MessagePage, MessageRequest,
 };
 use mailrook_types::{Uid, UidSet};
 use serde::Serialize;
@@ -52,6 +52,10 @@ pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), 
     }
     let names_accounts = !search.accounts.is_empty();
     let mut found = find(search, MessageRequest::search, context)?;
+    // A legal hold preserves what an earlier run has removed.
+    (found.messages).retain(|message| {
+        message.kept.as_ref().is_none_or(|of| of.kind != KeptMessageKind::Removed)
+    });
     // For other roles, the server leaves out the recipients of journals.
     if !names_accounts && context.may_call("journal/list")? {
         spare_journals(&mut found, context)?;
@@ -103,7 +107,10 @@ fn spare_journals(found: &mut MessagePage, context: &Context) -> Result<(), CliE
 fn remove_all(removal: &mut Removal<'_>, context: &Context) {
     let found = removal.found;
     let mut left = by_mailbox(found);
-    for (location, uids) in &mut left {
+    // Kept mail goes first: it counts as removed once a message with the same body is.
+    let mut mailboxes = Vec::from_iter(&mut left);
+    mailboxes.sort_by_key(|(location, _)| location.mailbox_id != MailboxLocation::KEPT_ID);
+    for (location, uids) in mailboxes {
         let before = uids.len();
         let failure = match remove_from(location, uids, context) {
             Err(error) => Some(error.to_string()),

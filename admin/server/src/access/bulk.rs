@@ -56,7 +56,7 @@ impl ScopedHandler<'_> {
             let denial = self.denial_of(Target::Subject(&record.address)).await?;
             denied.extend(denial.map(|_| record.id));
         }
-        let page = self.handler.search_messages(search, &accounts, &denied);
+        let page = self.handler.search_messages(false, search, &accounts, &denied);
         let message_reply = Box::new(MessageReply::Found(page.await?));
         Ok(AdminReply::Message { message_reply })
     }

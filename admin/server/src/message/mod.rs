@@ -1,38 +1,51 @@
 //! Handlers that search, read and remove stored messages across accounts.
 
 mod criteria;
+mod kept;
+mod removal;
 mod scan;
 
 use std::collections::HashSet;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminReply, MESSAGES_REMOVED_MAX, MailboxLocation, MessageChunk, MessagePage, MessageReply,
-    MessageRequest, MessageSearch, UnsearchedMail,
+    AdminReply, MailboxLocation, MessageChunk, MessagePage, MessageReply, MessageRequest,
+    MessageSearch, UnsearchedMail,
 };
 use mailrook_store_api::{
-    BODY_READ_MAX, DirectoryCalls, MailstoreCalls,
+    BODY_READ_MAX, DirectoryCalls,
     meta::{AccountRecord, MetaRefusal, meta_list, meta_query},
-    shard::{MailboxRef, account_operation},
+    shard::{KEPT_MAILBOX_ID, MailboxRef},
 };
-use mailrook_types::{AccountId, Address, Domain, Uid, UidSet};
+use mailrook_types::{AccountId, Address, Domain, Feature, MailboxId, Uid, UidSet};
 
 use self::{criteria::Criteria, scan::Scan};
-use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler};
+use super::{
+    operator::Operator,
+    request_handler::{AdminError, AdminResult, PAGE, RequestHandler},
+};
 
 impl RequestHandler {
-    pub(super) async fn handle_message(&self, request: MessageRequest) -> AdminResult {
+    pub(super) async fn handle_message(
+        &self,
+        by: Operator<'_>,
+        request: MessageRequest,
+    ) -> AdminResult {
         let reply = match request {
             MessageRequest::Search(search) | MessageRequest::Export(search) => {
                 let accounts = self.next_accounts(&search).await?;
                 let none = HashSet::new();
-                MessageReply::Found(self.search_messages(&search, &accounts, &none).await?)
+                let page = self.search_messages(by.has_site_role, &search, &accounts, &none);
+                MessageReply::Found(page.await?)
             }
             MessageRequest::Read { location, uid, offset } => {
                 MessageReply::Chunk(self.read_message(&location, uid, offset).await?)
             }
-            MessageRequest::Remove { location, uids } => {
-                MessageReply::Removed(self.remove_messages(&location, uids).await?)
+            MessageRequest::Remove { location, uids } => MessageReply::Removed(
+                self.remove_messages(by.has_site_role, &location, uids).await?,
+            ),
+            MessageRequest::MarkRemoved { account, bodies } => {
+                MessageReply::Marked(self.remove_bodies(&account, &bodies).await?)
             }
         };
         let message_reply = Box::new(reply);
@@ -51,6 +64,7 @@ impl RequestHandler {
     /// Searches `accounts` in order until the page is full, and reports those in `denied` instead.
     pub(crate) async fn search_messages(
         &self,
+        has_site_role: bool,
         search: &MessageSearch,
         accounts: &[AccountRecord],
         denied: &HashSet<AccountId>,
@@ -61,7 +75,7 @@ impl RequestHandler {
         if search.after.is_none() && search.accounts.is_empty() {
             unsearched = self.users_without_account(search.domain.as_ref()).await?;
         }
-        let scan = Scan::new(&*self.mailstore, criteria, cursor);
+        let scan = Scan::new(self, has_site_role, criteria, cursor);
         let mut page = scan.run(accounts, denied).await;
         page.unsearched.extend(unsearched);
         // An empty last page would be a second entry in the audit log.
@@ -127,8 +141,12 @@ impl RequestHandler {
         }
     }
 
-    /// Fails unless the address and the IDs still name the same mailbox.
-    async fn check_location(&self, location: &MailboxLocation) -> Result<(), AdminError> {
+    /// Returns the account and the store's ID of the mailbox. Fails unless the address and the IDs
+    /// still name the same mailbox.
+    async fn check_location(
+        &self,
+        location: &MailboxLocation,
+    ) -> Result<(Box<AccountRecord>, MailboxId), AdminError> {
         let changed =
             |what: &str| AdminError::Refused(format!("the {what} has changed since the search"));
         let record = self.known_account(&location.account).await?;
@@ -136,11 +154,14 @@ impl RequestHandler {
             return Err(changed("account"));
         }
         let (store, mailbox) = (&*self.mailstore, location.mailbox_id);
+        if mailbox == MailboxLocation::KEPT_ID && store.has_feature(Feature::KeptMail).await? {
+            return Ok((record, KEPT_MAILBOX_ID));
+        }
         let status = store.status(record.id, MailboxRef::Id(mailbox)).await?;
         if status.is_none_or(|status| status.uid_validity != location.uid_validity) {
             return Err(changed("mailbox"));
         }
-        Ok(())
+        Ok((record, mailbox))
     }
 
     /// Reads a chunk of a message, which consists of its recipient's header fields and a shared body.
@@ -150,10 +171,10 @@ impl RequestHandler {
         uid: Uid,
         offset: u32,
     ) -> Result<MessageChunk, AdminError> {
-        self.check_location(location).await?;
+        let (_, mailbox) = self.check_location(location).await?;
         let (store, account) = (&*self.mailstore, location.account_id);
         let uids = UidSet::from_range(uid..=uid);
-        let details = store.details(account, location.mailbox_id, uids, 1).await?;
+        let details = store.details(account, mailbox, uids, 1).await?;
         let Some(detail) = details.unwrap_or_default().pop() else {
             let text = "the message was moved or deleted since the search";
             return Err(AdminError::Refused(text.to_owned()));
@@ -175,25 +196,5 @@ impl RequestHandler {
             return Err(AdminError::Internal("the body is incomplete".to_owned()));
         }
         Ok(MessageChunk { octets: STANDARD.encode(octets), next: (end < size).then_some(end) })
-    }
-
-    /// Expunges messages, and returns those that were still there.
-    async fn remove_messages(
-        &self,
-        location: &MailboxLocation,
-        uids: UidSet,
-    ) -> Result<UidSet, AdminError> {
-        if uids.len() > MESSAGES_REMOVED_MAX as u64 {
-            let text = format!("a request can remove at most {MESSAGES_REMOVED_MAX} messages");
-            return Err(AdminError::Invalid(text));
-        }
-        self.check_location(location).await?;
-        let (store, mailbox) = (&*self.mailstore, location.mailbox_id);
-        let mut sequence = store.open_operation_sequence().await?;
-        let remove = account_operation::remove(mailbox, uids);
-        match store.write_account(&mut sequence, location.account_id, remove).await? {
-            Ok(expunged) => Ok(expunged.uids),
-            Err(refusal) => Err(AdminError::Refused(refusal.to_string())),
-        }
     }
 }

@@ -1,21 +1,27 @@
-//! One page of a message search: accounts in order, their mailboxes by ID, and messages by UID.
+//! One page of a message search: accounts in order, their mailboxes by ID, and messages by UID. An
+//! account's kept mail comes last.
 
 use std::{collections::HashSet, ops::ControlFlow, sync::Arc, time::Duration};
 
 use mailrook_admin_api::{
-    FoundMessage, MailboxLocation, MessageCursor, MessagePage, UnsearchedMail,
+    FoundMessage, KeptMessageInfo, MailboxLocation, MessageCursor, MessagePage, UnsearchedMail,
 };
 use mailrook_call_context::with_busy_wait_limit;
 use mailrook_message_scan::{
     MessageScan, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict,
 };
 use mailrook_mime::decode_header;
-use mailrook_store_api::{Mailstore, StoreError, meta::AccountRecord, shard::MessageIndexEntry};
-use mailrook_types::{AccountId, Envelope, SystemFlags, Uid, UidSet};
+use mailrook_store_api::{StoreError, meta::AccountRecord, shard::KEPT_MAILBOX_ID};
+use mailrook_types::{
+    AccountId, Envelope, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,
+};
 use tokio::time::Instant;
 
-use super::criteria::{Criteria, message_id};
-use crate::request_handler::PAGE;
+use super::{
+    criteria::{Criteria, message_id},
+    kept::kept_info,
+};
+use crate::request_handler::{PAGE, RequestHandler};
 
 /// Time limit for one page of results. It leaves room for the store's timeout of 20 seconds, so
 /// that an unreachable shard is reported within the request's deadline.
@@ -37,21 +43,33 @@ const TEXT_CHARS_MAX: usize = 300;
 
 /// Search in progress.
 pub(super) struct Scan<'a> {
-    store: &'a (dyn Mailstore + 'static),
+    handler: &'a RequestHandler,
+    has_site_role: bool,
     criteria: Arc<Criteria>,
     cursor: MessageCursor,
     page: MessagePage,
     deadline: Instant,
 }
 
+/// Message to search, in a mailbox or in the kept mail.
+struct Entry {
+    uid: Uid,
+    internal_date: Timestamp,
+    flags: SystemFlags,
+    size: u32,
+    kept: Option<KeptMessageInfo>,
+}
+
 impl<'a> Scan<'a> {
     pub(super) fn new(
-        store: &'a (dyn Mailstore + 'static),
+        handler: &'a RequestHandler,
+        has_site_role: bool,
         criteria: Criteria,
         cursor: MessageCursor,
     ) -> Scan<'a> {
         Scan {
-            store,
+            handler,
+            has_site_role,
             criteria: Arc::new(criteria),
             cursor,
             page: MessagePage::default(),
@@ -111,7 +129,7 @@ impl<'a> Scan<'a> {
     /// Searches an account. Returns false if the result page filled up before the account's end.
     async fn search_account(&mut self, record: &AccountRecord) -> Result<bool, StoreError> {
         let resumed = self.cursor.message.filter(|(id, ..)| *id == record.id);
-        let list = self.store.mailboxes(record.id).await?;
+        let list = self.handler.mailstore.mailboxes(record.id).await?;
         let mut mailboxes = list.unwrap_or_default().mailboxes;
         mailboxes.retain(|info| {
             self.criteria.covers_mailbox(&info.name)
@@ -133,6 +151,45 @@ impl<'a> Scan<'a> {
                 return Ok(false);
             }
         }
+        let after = resumed.filter(|(_, mailbox, _)| *mailbox == MailboxLocation::KEPT_ID);
+        self.search_kept(record, after.map(|(.., uid)| uid)).await
+    }
+
+    /// Like [`Scan::search_mailbox`], for the kept mail that the caller may see.
+    async fn search_kept(
+        &mut self,
+        record: &AccountRecord,
+        after: Option<Uid>,
+    ) -> Result<bool, StoreError> {
+        let location = MailboxLocation {
+            account: record.address.clone(),
+            account_id: record.id,
+            mailbox: "kept mail".to_owned(),
+            mailbox_id: MailboxLocation::KEPT_ID,
+            uid_validity: UidValidity::MIN,
+        };
+        let mut next = after.map_or(Some(Uid::MIN), Uid::next);
+        while let Some(first) = next {
+            let rest = UidSet::from_range(first..=Uid::MAX);
+            let page = self.handler.kept_page(self.has_site_role, record, rest).await?;
+            let Some((mut page, end)) = page else {
+                break;
+            };
+            page.retain(|message| self.criteria.covers_mailbox(&message.folder.name));
+            let entries = Vec::from_iter(page.into_iter().map(|message| Entry {
+                uid: message.uid,
+                internal_date: message.internal_date,
+                flags: message.flags.system,
+                size: message.size,
+                kept: Some(kept_info(&message)),
+            }));
+            let last = self.search_batch(&location, KEPT_MAILBOX_ID, &entries).await?;
+            if self.is_full() {
+                self.cursor.message = Some((record.id, location.mailbox_id, last.unwrap_or(end)));
+                return Ok(false);
+            }
+            next = end.next();
+        }
         Ok(true)
     }
 
@@ -146,12 +203,18 @@ impl<'a> Scan<'a> {
         let mut next = after.map_or(Some(Uid::MIN), Uid::next);
         while let Some(first) = next {
             let rest = UidSet::from_range(first..=Uid::MAX);
-            let entries = self.store.index(account, mailbox, rest, BATCH).await?;
-            let entries = entries.unwrap_or_default();
+            let index = self.handler.mailstore.index(account, mailbox, rest, BATCH).await?;
+            let entries = Vec::from_iter(index.into_iter().flatten().map(|entry| Entry {
+                uid: entry.uid,
+                internal_date: entry.internal_date,
+                flags: entry.flags.system,
+                size: entry.size,
+                kept: None,
+            }));
             let Some(end) = entries.last().map(|entry| entry.uid) else {
                 break;
             };
-            let last = self.search_batch(location, &entries).await?.unwrap_or(end);
+            let last = self.search_batch(location, mailbox, &entries).await?.unwrap_or(end);
             if self.is_full() {
                 self.cursor.message = Some((account, mailbox, last));
                 return Ok(false);
@@ -165,9 +228,9 @@ impl<'a> Scan<'a> {
     async fn search_batch(
         &mut self,
         location: &MailboxLocation,
-        entries: &[MessageIndexEntry],
+        mailbox: MailboxId,
+        entries: &[Entry],
     ) -> Result<Option<Uid>, StoreError> {
-        let mailbox = location.mailbox_id;
         let mut candidates = Vec::new();
         for (at, entry) in entries.iter().enumerate() {
             if self.criteria.covers_date(entry.internal_date) {
@@ -179,8 +242,9 @@ impl<'a> Scan<'a> {
                 });
             }
         }
+        let handler = self.handler;
         let scan = MessageScan {
-            store: self.store,
+            store: &*handler.mailstore,
             account: location.account_id,
             source: ScanSource::Mailbox(mailbox),
             query: self.criteria.clone(),
@@ -206,7 +270,7 @@ impl<'a> Scan<'a> {
     fn record(
         &mut self,
         location: &MailboxLocation,
-        entry: &MessageIndexEntry,
+        entry: &Entry,
         verdict: Verdict,
     ) -> Result<(), ScanError> {
         match verdict.is_match {
@@ -228,11 +292,7 @@ impl<'a> Scan<'a> {
     }
 }
 
-fn found(
-    location: &MailboxLocation,
-    entry: &MessageIndexEntry,
-    envelope: &Envelope,
-) -> FoundMessage {
+fn found(location: &MailboxLocation, entry: &Entry, envelope: &Envelope) -> FoundMessage {
     let shorten = |text: String| -> String { text.chars().take(TEXT_CHARS_MAX).collect() };
     let from = envelope.from.iter().find_map(|address| {
         let parts = [address.mailbox.as_deref()?, address.host.as_deref()?];
@@ -246,7 +306,8 @@ fn found(
         from: shorten(from.unwrap_or_default()),
         subject: shorten(subject.unwrap_or_default()),
         message_id: message_id(envelope),
-        read: entry.flags.system.contains(SystemFlags::SEEN),
+        read: entry.flags.contains(SystemFlags::SEEN),
         bytes: entry.size,
+        kept: entry.kept.clone(),
     }
 }

@@ -10,6 +10,7 @@ use mailrook_types::{Flags, MailboxName, Timestamp, Uid, UidSet, UidValidity};
 use super::*;
 
 mod addresses;
+mod kept;
 mod lost_bodies;
 
 const ANN: &str = "ann@a.test";
@@ -192,7 +193,8 @@ async fn accounts_on_an_unreachable_shard_are_named() {
         host: Arc::new(StillHost),
     };
     let request = MessageRequest::Search(Box::default());
-    let reply = serde_json::to_value(handler.handle_message(request).await.unwrap()).unwrap();
+    let reply = serde_json::to_value(handler.handle(AdminRequest::Message(request)).await.unwrap())
+        .unwrap();
     let page = &reply["message_reply"]["found"];
     assert_eq!(page["searched_accounts"], 0);
     assert_eq!(page["unsearched"][0]["account"], ANN);

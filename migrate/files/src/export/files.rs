@@ -1,26 +1,22 @@
 //! Export to a Maildir or to mbox files.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    io,
-};
+use std::{collections::VecDeque, io};
 
 use mailrook_admin_cli::CliError;
 use mailrook_migrate_formats::{self as formats, AccountData, Export, Message};
 use mailrook_migrate_mailbox::{AccountMail, Folder, FolderList, MailError, StoredUidl, Uidl};
-use mailrook_types::{Address, MailboxId, SpecialUse, Uid, UidSet};
+use mailrook_store_api::shard::KEPT_MAILBOX_ID;
+use mailrook_types::{Address, SpecialUse, Uid, UidSet};
 
 use super::{
     pages::{Pages, message_problem},
+    selection::Selection,
     shares::exported_acl,
 };
 use crate::{
     location::Files,
     report::{Report, fatal},
 };
-
-/// Messages to export, by folder.
-pub(super) type Selection = BTreeMap<MailboxId, UidSet>;
 
 /// Exports the folders of `account`: all their messages, or those of `selection`.
 pub(super) async fn export(
@@ -39,7 +35,7 @@ pub(super) async fn export(
     export.accounts.owner = Some(address.clone());
     export.data = data;
     for folder in &account.folders {
-        let only = selection.and_then(|selection| selection.get(&folder.id));
+        let only = selection.and_then(|selection| selection.get(&folder.name));
         let result = export_folder(mail, folder, only, &mut export, report).await;
         report.isolate(&folder.name, result).map_err(|error| fatal(address, error))?;
     }
@@ -59,7 +55,10 @@ async fn export_folder(
         special_use: (folder.special_use).filter(|of| *of != SpecialUse::Scheduled),
         uid_validity: Some(folder.uid_validity),
         uid_next: Some(folder.uid_next),
-        acl: exported_acl(mail, folder, &mut export.accounts).await?,
+        acl: match folder.id == KEPT_MAILBOX_ID {
+            true => Vec::new(),
+            false => exported_acl(mail, folder, &mut export.accounts).await?,
+        },
     };
     let mut writer = export.add_folder(&folder.name, &metadata).map_err(failed)?;
     report.folder(&folder.name);

@@ -5,6 +5,7 @@ mod files;
 mod imap;
 mod pages;
 pub(crate) mod search_results;
+mod selection;
 mod shares;
 
 use std::{collections::HashSet, path::PathBuf};

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use mailrook_admin_api::{MailboxLocation, MessagePage, MessageRequest, UnsearchedMail};
+use mailrook_admin_api::{FoundMessage, MessagePage, MessageRequest, UnsearchedMail};
 use mailrook_admin_cli::{
     CliError, Context, counted,
-    message::{SearchArguments, by_mailbox, check_complete, find},
+    message::{SearchArguments, check_complete, find},
     table,
 };
 use mailrook_migrate_formats::{AccountData, Problem, create_empty_directory};
-use mailrook_migrate_mailbox::{AccountMail, FolderList};
-use mailrook_types::{Address, UidSet, percent_encode};
+use mailrook_migrate_mailbox::AccountMail;
+use mailrook_types::{Address, percent_encode};
 use serde::Serialize;
 
-use super::files::{self, Selection};
+use super::{files, selection::select};
 use crate::{
     location::Files,
     report::{Report, fatal},
@@ -48,7 +48,7 @@ struct AccountExport<'a> {
 }
 
 /// Search results of a single account.
-type AccountResults<'a> = Vec<(&'a MailboxLocation, UidSet)>;
+type AccountResults<'a> = Vec<&'a FoundMessage>;
 
 pub(crate) fn run(arguments: &ResultsExportArguments, context: &Context) -> Result<(), CliError> {
     let (out, output) = (&arguments.out, &context.output);
@@ -82,9 +82,8 @@ pub(crate) fn run(arguments: &ResultsExportArguments, context: &Context) -> Resu
 
 fn by_account(found: &MessagePage) -> BTreeMap<&Address, AccountResults<'_>> {
     let mut accounts: BTreeMap<_, AccountResults<'_>> = BTreeMap::new();
-    for (location, uids) in by_mailbox(found) {
-        let results = accounts.entry(&location.account).or_default();
-        results.push((location, uids));
+    for message in &found.messages {
+        accounts.entry(&message.location.account).or_default().push(message);
     }
     accounts
 }
@@ -114,7 +113,7 @@ fn export_account<'a>(
         .await
     });
     let (exported, mut failures) = report.into_totals();
-    let found = results.iter().map(|(_, uids)| uids.len()).sum();
+    let found = results.len() as u64;
     let directory = to.path.display().to_string();
     if let Err(error) = written {
         failures.push(Problem::new(&directory, error));
@@ -125,22 +124,6 @@ fn export_account<'a>(
         failures.push(Problem::new(&directory, reason));
     }
     AccountExport { account, directory, found, exported, failures }
-}
-
-/// Reduces `list` to the folders with results whose UIDs are still valid, and returns these UIDs.
-fn select(list: &mut FolderList, results: &AccountResults<'_>) -> Selection {
-    let mut selection = Selection::new();
-    for (location, uids) in results {
-        let identity = (location.mailbox_id, location.uid_validity);
-        if (list.folders.iter()).any(|folder| (folder.id, folder.uid_validity) == identity) {
-            // A mailbox that was renamed during the search is listed under both names.
-            let selected = selection.entry(location.mailbox_id).or_default();
-            *selected = selected.union(uids);
-        }
-    }
-    (list.folders).retain(|folder| selection.contains_key(&folder.id));
-    list.subscriptions.clear();
-    selection
 }
 
 /// Escapes an address, whose local part may contain slashes and dots, to one path component.

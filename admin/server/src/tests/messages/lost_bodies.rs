@@ -159,7 +159,7 @@ async fn missing_body_is_reported_unless_its_message_was_expunged() {
             mailstore: Arc::new(LostBodies { twin, expunges }),
         };
         let search = serde_json::from_value(json!({"text": "needle"})).unwrap();
-        let reply = handler.handle_message(MessageRequest::Search(search)).await;
+        let reply = handler.handle(MessageRequest::search(search).request).await;
         let AdminReply::Message { message_reply } = reply.unwrap() else {
             panic!("not a message reply");
         };

@@ -44,6 +44,8 @@ export function removeMessages(query: URLSearchParams): Action {
         dryRun: async () => {
           const search = searchRequest(query);
           found = await findAll("message/search", search);
+          // A legal hold preserves what was removed earlier.
+          found.messages = found.messages.filter(({ kept }) => kept?.kind !== "removed");
           // A journal report contains its message, so the record of a phishing mail would be removed with it.
           // For a role that cannot list journals, the server has left their recipients out.
           const mayHaveReports = search.accounts.length === 0 && can("journal/list");
@@ -82,7 +84,8 @@ export function removeMessages(query: URLSearchParams): Action {
 /** Removes the messages of each mailbox, whatever fails in the others. */
 async function removeAll(messages: FoundMessage[]) {
   const batches: { location: MailboxLocation; uids: number[] }[] = [];
-  for (const message of messages) {
+  // Kept mail goes first: it counts as removed once a message with the same body is.
+  for (const message of [...messages.filter(({ kept }) => kept), ...messages.filter(({ kept }) => !kept)]) {
     const [location, last] = [locationOf(message), batches.at(-1)];
     if (last && last.uids.length < MESSAGES_PER_REQUEST && JSON.stringify(last.location) === JSON.stringify(location))
       last.uids.push(message.uid);

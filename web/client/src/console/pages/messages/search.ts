@@ -26,9 +26,14 @@ const OPTIONS: Record<string, string> = {
   before: "--until",
 };
 
+/** Names a message's mailbox or, for kept mail, its former folder. */
+function mailboxText({ mailbox, kept }: FoundMessage): string {
+  return kept ? `${kept.folder} (${kept.kind === "removed" ? "kept, removed" : "kept"})` : mailbox;
+}
+
 export const MESSAGE_COLUMNS: Column<FoundMessage>[] = [
   { title: "Account", value: (row) => row.account },
-  { title: "Mailbox", value: (row) => row.mailbox },
+  { title: "Mailbox", value: mailboxText },
   { title: "Subject", value: (row) => row.subject },
   { title: "From", value: (row) => row.from },
   timeColumn("Received", (row) => row.date),
