@@ -7,16 +7,13 @@ use mailrook_cluster::Node;
 use mailrook_kv::{KvError, ReadView};
 use mailrook_mailbox::{ShardCommand, mailboxes_with_uids_since, serves_account, skip_count};
 use mailrook_recovery_state::ForkCandidate;
-use mailrook_store_api::meta::MetaCommand;
+use mailrook_store_api::meta::{IDS_SKIPPED, MetaCommand};
 use mailrook_types::{AccountId, MailboxId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tracing::info;
 
 use crate::{error::TaskError, rollback_fork::fork_candidates};
-
-/// Number of account and client ids in one skip, as in a quorum recovery.
-const IDS_SKIPPED: u64 = 1_000_000;
 
 /// Mailboxes with their owners.
 pub type Mailboxes = BTreeSet<(AccountId, MailboxId)>;

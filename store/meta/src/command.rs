@@ -9,6 +9,10 @@ use crate::{
     encoding::{EncodedAccount, EncodedDomain},
 };
 
+/// Number of account and client IDs in one [skip](MetaCommand::SkipIds): more than could have been
+/// allocated in the hours that a recovered or restored directory may have lost.
+pub const IDS_SKIPPED: u64 = 1_000_000;
+
 /// Command with an operation ID. It is executed once, and retries get the same reply, including
 /// refusals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

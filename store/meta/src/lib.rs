@@ -50,8 +50,8 @@ pub use cluster::{
     SETTING_PREFERRED_ZONE, SETTING_UPGRADE_PROGRESS,
 };
 pub use command::{
-    AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IdempotentMetaCommand,
-    MetaCommand, NewAccount, PendingAccountRemoval,
+    AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IDS_SKIPPED,
+    IdempotentMetaCommand, MetaCommand, NewAccount, PendingAccountRemoval,
 };
 pub use domain_alias::{
     DOMAIN_ALIASES_MAX, DomainAliasRefusal, DomainRenameStep, RENAME_STEP_RECORDS,
@@ -75,9 +75,9 @@ pub use query::{
 pub use reply::{MetaRefusal, MetaReply};
 pub use resolve::{SETTING_ABUSE, SETTING_POSTMASTER, SETTING_POSTMASTER_CURSOR, with_subaddress};
 pub use restored_cluster::{
-    MachineRecords, SETTING_ABANDONED_HISTORIES, SETTING_CLUSTER_SECRETS, SETTING_FORMER_REPLICAS,
-    SETTING_RESTORED_IN_PARTS, SETTING_SITE_STATE, SITE_STATE_RESTORED, adopt_machines,
-    forget_machines, machine_records,
+    MachineRecords, SETTING_ABANDONED_HISTORIES, SETTING_CLUSTER_SECRETS, SETTING_FORMER_PRIMARY,
+    SETTING_FORMER_REPLICAS, SETTING_RESTORED_IN_PARTS, SETTING_SITE_STATE, SITE_STATE_RESTORED,
+    adopt_machines, forget_machines, machine_records,
 };
 pub use revocations::{REVOCATIONS_KEPT, Revocations};
 pub use second_factor::{SecondFactor, TotpKey};

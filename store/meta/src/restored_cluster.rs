@@ -21,6 +21,9 @@ pub const SETTING_FORMER_REPLICAS: &str = "former-replicas";
 /// Setting with the histories that wait to be merged from the site's backup.
 pub const SETTING_ABANDONED_HISTORIES: &str = "abandoned-histories";
 
+/// Setting with the node of a pair that was taken over from, until its history is merged.
+pub const SETTING_FORMER_PRIMARY: &str = "former-primary";
+
 /// Setting with the cluster secrets that were seen. It refers to the node records and the CA.
 pub const SETTING_CLUSTER_SECRETS: &str = "cluster-secrets";
 
@@ -100,6 +103,7 @@ fn mark_restored(view: &mut StateView<'_>, placed: &[ShardPlacement]) -> Result<
     }
     put(view, key::setting(SETTING_SITE_STATE), &SITE_STATE_RESTORED.to_vec());
     delete(view, key::setting(SETTING_ABANDONED_HISTORIES));
+    delete(view, key::setting(SETTING_FORMER_PRIMARY));
     Ok(())
 }
 
