@@ -86,3 +86,10 @@ pub enum NodeOpenError {
     #[error("{0}")]
     Options(String),
 }
+
+impl NodeOpenError {
+    /// True for EIO, which RocksDB reports only as text.
+    pub(super) fn is_disk_error(&self) -> bool {
+        self.to_string().contains("Input/output error")
+    }
+}

@@ -148,10 +148,8 @@ fn separate_damaged(
             {
                 format!("{} is damaged: {what}", path.display())
             }
-            // RocksDB reports EIO only as text. Errors such as wrong permissions need an operator.
-            Err(error) if has_others && error.to_string().contains("Input/output error") => {
-                error.to_string()
-            }
+            // Errors such as wrong permissions need an operator.
+            Err(error) if has_others && error.is_disk_error() => error.to_string(),
             Err(error) => return Err(error),
         };
         tracing::error!(%shard, cause, "cannot open the tables of this node's replica");

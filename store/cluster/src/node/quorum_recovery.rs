@@ -34,8 +34,8 @@ use crate::{
 
 /// Recovery of groups in a data directory.
 pub struct QuorumRecovery {
-    data_dir: OpenedDataDir,
-    states: BTreeMap<ShardId, Arc<GroupStateStore>>,
+    pub(super) data_dir: OpenedDataDir,
+    pub(super) states: BTreeMap<ShardId, Arc<GroupStateStore>>,
 }
 
 impl QuorumRecovery {

@@ -141,12 +141,9 @@ impl SurvivingReplica {
     /// # Errors
     /// Fails if the log is damaged.
     pub fn report(&self, scans_tables: bool) -> Result<ReplicaReport, NodeOpenError> {
-        let (state, applied) = (&self.state, self.state.applied());
+        let (state, applied) = (&self.state, self.state.position());
         let end = self.log_end().map_err(|error| self.failure(error))?;
-        let (index, time_ms) = (applied.index(), applied.time_ms);
-        let term = applied.log_id.map_or(0, |id| id.leader_id.term);
-        let applied = ImportPosition { index, term, time_ms };
-        let own = self.export_from(index, 1).map_err(|error| self.failure(error))?.pop();
+        let own = self.export_from(applied.index, 1).map_err(|error| self.failure(error))?.pop();
         let recorded = state.current_folder().map(|folder| recorded_damage(&folder));
         let (file_damage, damaged_chunks) = recorded.unwrap_or_default();
         let unreadable = scans_tables.then(|| state.verify_records().err()).flatten();

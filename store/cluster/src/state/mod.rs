@@ -67,7 +67,7 @@ pub use state_store::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub(crate) use table_compaction::{CompactionError, check_room};
 
 use crate::{
-    NodeOpenError,
+    ImportPosition, NodeOpenError,
     data_dir::{damage_error, io_error, read_error, replace_file, sync_dir},
     health::ReplicaTimers,
 };
@@ -188,6 +188,13 @@ impl GroupStateStore {
     /// Position of the last applied entry.
     pub(crate) fn applied(&self) -> AppliedState {
         self.applied.lock().clone()
+    }
+
+    /// Like [`GroupStateStore::applied`], without the membership.
+    pub(crate) fn position(&self) -> ImportPosition {
+        let applied = self.applied.lock();
+        let term = applied.log_id.map_or(0, |id| id.leader_id.term);
+        ImportPosition { index: applied.index(), term, time_ms: applied.time_ms }
     }
 
     /// Index of the last applied entry.

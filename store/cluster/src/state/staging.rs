@@ -70,6 +70,13 @@ impl GroupStateStore {
         open()
     }
 
+    /// Takes the closed tables in another group directory as the first staging store.
+    pub(crate) fn adopt_staging(&self, group: &Path) -> io::Result<()> {
+        let tables = super::read_current(group).map_err(io::Error::other)?;
+        fs::rename(tables, self.staging_folder())?;
+        sync_dir(&self.dir)
+    }
+
     /// Replaces the staging store, which must be closed, by an empty one.
     pub(crate) fn reset_staging(&self) -> Result<(), KvError> {
         self.create_staging(|new| super::make_tables(&self.engine, new))

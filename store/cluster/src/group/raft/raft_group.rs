@@ -229,6 +229,8 @@ async fn start_engine(
     let commits = Arc::new(CommitMonitor::new(Arc::clone(&options.log)));
     let client_factory = ReplicaClientFactory {
         commits: Arc::clone(&commits),
+        log: log.clone(),
+        standby_mode: Arc::clone(&options.standby_mode),
         shard: options.shard,
         network: Arc::clone(&options.network),
         snapshots: options.snapshots.clone(),

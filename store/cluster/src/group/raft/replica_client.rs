@@ -25,12 +25,15 @@ use tokio::{sync::mpsc, time::Instant};
 use super::{
     catch_up::CommitMonitor,
     commit_pacer::CommitPacer,
+    group_log::GroupLog,
     peer_calls,
     replica_state::ReplicaState,
     replication_backlog::{BacklogShare, ReplicationBacklog},
     sender_check::stop_stale_replica,
     snapshot::SnapshotSource,
     snapshot_sender::SnapshotSender,
+    standby_mode::StandbyMode,
+    standby_wait::once_durable,
     types::{LogId, RaftTypes, Snapshot, Vote},
     wire::{self, RaftResponse, WireAppendResult},
 };
@@ -47,6 +50,8 @@ pub(super) struct ReplicaClientFactory {
     pub(super) snapshots: SnapshotSender,
     pub(super) replica_state: Arc<ReplicaState>,
     pub(super) commits: Arc<CommitMonitor>,
+    pub(super) log: GroupLog,
+    pub(super) standby_mode: Arc<StandbyMode>,
     pub(super) fault_injection: Option<FaultInjection>,
 }
 
@@ -293,6 +298,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
                 let responses: AppendResponseStream<'s> = stream::iter([Ok(result)]).boxed();
                 return Ok(responses);
             }
+            let (log, mode) = (self.factory.log.clone(), Arc::clone(&self.factory.standby_mode));
+            let input = once_durable(input, log, mode);
             let responses: AppendResponseStream<'s> = self.stream_entries(input)?;
             Ok(responses)
         }

@@ -41,6 +41,10 @@ impl StandbyMode {
         }
     }
 
+    pub(super) fn is_paired(&self) -> bool {
+        self.state.lock().is_paired
+    }
+
     /// True if the node is one of a pair, and has not gone on alone.
     pub(crate) fn is_waiting(&self) -> bool {
         let state = self.state.lock();

@@ -2,10 +2,12 @@
 //!
 //! A sole voter commits by itself, so the wait comes between commit and apply. Nothing sees an entry
 //! before it is applied. openraft answers an AppendEntries request only once the log is durable up to
-//! the position in the response, and sends entries to learners while the leader writes its own log.
+//! the position in the response.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use futures::{Stream, StreamExt, stream::BoxStream};
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -13,10 +15,11 @@ use tokio::{
 };
 
 use super::{
+    group_log::GroupLog,
     raft_group::RaftGroup,
     replica_state::ReplicaState,
     standby_mode::{PROBATION_MIN, StandbyMode},
-    types::LogId,
+    types::{LogId, RaftTypes},
 };
 use crate::GroupError;
 
@@ -109,6 +112,26 @@ pub(super) async fn wait_for_standby(
             () = sleep_until(deadline) => mode.time_out(),
         }
     }
+}
+
+/// In a pair, holds back each request until the leader has fsynced its entries. A standby that takes
+/// over keeps its whole log, while a primary that crashes would give the same UIDs to other mail.
+pub(super) fn once_durable(
+    requests: impl Stream<Item = AppendEntriesRequest<RaftTypes>> + Send + 'static,
+    log: GroupLog,
+    mode: Arc<StandbyMode>,
+) -> BoxStream<'static, AppendEntriesRequest<RaftTypes>> {
+    let hold = move |request: AppendEntriesRequest<RaftTypes>| {
+        let last = request.entries.last().filter(|_| mode.is_paired());
+        let awaited = last.map(|last| (log.clone(), last.log_id));
+        async move {
+            if let Some((log, last)) = awaited {
+                log.wait_durable(&last).await;
+            }
+            request
+        }
+    };
+    requests.then(hold).boxed()
 }
 
 impl RaftGroup {

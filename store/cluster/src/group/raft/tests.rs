@@ -110,6 +110,8 @@ impl Copy {
         let (machine, log) = self.machine(node_id).await;
         let ways = ReplicaClientFactory {
             commits: Arc::default(),
+            log: log.clone(),
+            standby_mode: Arc::default(),
             shard: ONE,
             network: Arc::new(SingleNodeNetwork(NodeId(node_id))),
             snapshots: SnapshotSender::default(),

@@ -11,13 +11,13 @@ use mailrook_types::{NodeId, ShardId};
 use tempfile::TempDir;
 
 use super::{
-    machine::{command, count, value},
+    machine::{command, count, machines, value},
     start,
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
 use crate::{
-    DataDirImport, ImportPosition, ImportedEntry, LogAnchor, NodeOpenError, QuorumRecovery,
-    ReplicaReport, import_folder,
+    CommitPosition, DataDirImport, ImportPosition, ImportedEntry, LogAnchor, NodeOpenError,
+    QuorumRecovery, ReplicaReport, import_folder,
 };
 
 /// Key of the command that a recovery puts first.
@@ -395,4 +395,45 @@ async fn set_aside_replica_stays_stopped_and_its_log_is_quarantined() {
     // The mark has left with the replica.
     cluster.nodes[&id].add_replica(ONE, cluster.commit_position(ONE).await).await.unwrap();
     assert!(cluster.nodes[&id].surviving_replicas().iter().all(|of| !of.is_set_aside()));
+}
+
+fn give_up(dir: &Path) {
+    with_recovery(dir, |recovery| recovery.give_up_replicas(&machines())).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn former_tables_have_the_whole_log_and_seed_the_next_replica() {
+    let stopped = Stopped::new().await;
+    let (dir, tail) = (stopped.dir.path(), stopped.add_tail());
+    give_up(dir);
+    give_up(dir);
+    let node = start(dir).await;
+    assert_eq!(node.groups().count(), 0);
+    let (store, position) =
+        node.open_former_tables().unwrap().remove(&ONE).unwrap().opened.unwrap();
+    assert_eq!((count(&*store).unwrap(), position.index), (6, tail[2].index));
+    drop(store);
+
+    let add = || node.add_replica(ONE, CommitPosition::default());
+    assert!(add().await.unwrap_err().to_string().contains("not merged"));
+    node.release_former_tables().unwrap();
+    add().await.unwrap();
+    assert!(dir.join("groups/1/staging/CURRENT").exists() && !dir.join("merged/1").exists());
+    assert_eq!(fs::read_dir(dir.join("quarantine")).unwrap().count(), 0);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_former_tables_are_quarantined_with_their_log() {
+    let stopped = Stopped::new().await;
+    let (dir, tail) = (stopped.dir.path(), stopped.add_tail());
+    fs::remove_dir_all(dir.join("groups/1/state-1")).unwrap();
+    give_up(dir);
+    let node = start(dir).await;
+    let tables = node.open_former_tables().unwrap().remove(&ONE).unwrap();
+    assert!(tables.is_damaged && tables.opened.is_none());
+    node.release_former_tables().unwrap();
+    let log = fs::read(dir.join("quarantine/group-1-1/raft-log")).unwrap();
+    assert!(log.windows(tail[2].command.len()).any(|bytes| *bytes == tail[2].command[..]));
+    node.shutdown().await;
 }
