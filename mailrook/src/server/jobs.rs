@@ -13,7 +13,7 @@ use murder_proxy_sessions::{follow_client_drain, share_ticket_keys};
 use tokio::time::sleep;
 
 use super::{
-    RunningServer, accept::MailPort, clock, file_watch, formation, health, housekeeping,
+    RunningServer, accept::MailPort, clock, file_watch, formation, health, housekeeping, recovery,
     services::Services, shared_limits, site_settings,
 };
 
@@ -37,6 +37,13 @@ pub(super) fn start(
     formation::start_jobs(jobs, &services.store, &running.scrub, services.recorder.audit_log());
     let context = (Arc::clone(&services.store.recovery), client.clone());
     jobs.spawn("recovery", context, |(agent, client)| Box::pin(agent.follow_up(client)));
+    if services.store.cluster.is_some() {
+        let merger = recovery::merger(&running.config.read());
+        let context = (Arc::clone(&services.store.recovery), client.clone(), merger);
+        jobs.spawn("pair-return", context, |(agent, client, merger)| {
+            Box::pin(agent.follow_pair(client, merger))
+        });
+    }
     start_tls_jobs(jobs, running);
     jobs.spawn("file-watch", Arc::clone(running), |running| Box::pin(file_watch::run(running)));
     let context = (Arc::clone(running), Arc::clone(&services.directory));

@@ -5,10 +5,30 @@ use std::sync::Arc;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_cluster::{Node, QuorumRecovery, simulation::run_blocking};
 use mailrook_config::Config;
-use mailrook_recovery::{LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem};
+use mailrook_recovery::{
+    HistoryMerger, LocalReplicas, Member, MergeOutcome, NodeAccess, RecoveryAgent, RecoveryProblem,
+    ReturnedTables,
+};
 use mailrook_restore::recovery_files;
 
 use super::{StartOptions, cluster_links::ClusterLinks, early_listeners::EarlyListeners};
+
+/// Maximum number of lines on unmerged changes in `status`.
+const LINES_SHOWN: usize = 10;
+
+/// Merger that keeps a returned node's tables as they are.
+struct NoMerger;
+
+impl HistoryMerger for NoMerger {
+    fn merge(&self, _tables: &ReturnedTables<'_>) -> Result<MergeOutcome, String> {
+        Err("this build cannot merge".to_owned())
+    }
+}
+
+/// Creates the merger of this node's history after a takeover.
+pub(super) fn merger(_config: &Config) -> Arc<dyn HistoryMerger> {
+    Arc::new(NoMerger)
+}
 
 /// Creates the agent, which restarts the server by way of an ordinary shutdown.
 pub(super) fn agent(options: &StartOptions, listeners: &Arc<EarlyListeners>) -> Arc<RecoveryAgent> {
@@ -49,6 +69,10 @@ pub(super) async fn attach(
 /// Lists the agent's problems for `status`.
 pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
     let finding = |problem| {
+        let severity = match problem {
+            RecoveryProblem::LeftUnmerged(_) => Severity::Warning,
+            _ => Severity::Broken,
+        };
         let (found, advice) = match problem {
             RecoveryProblem::Unfinished => (
                 "A recovery has begun, and is not finished.".to_owned(),
@@ -68,8 +92,28 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
                 "Switch one of them off now. Its backup, or `mailrook export`, has the mail that it \
                  has accepted since.",
             ),
+            RecoveryProblem::Split(name) => (
+                format!("This node and {name} have both gone on alone, and refuse each other."),
+                "Run `mailrook recover --keep NODE` with the one that stays the primary. The other \
+                 then adds its mail, and becomes the standby.",
+            ),
+            RecoveryProblem::Unmerged(error) => (
+                format!(
+                    "This node was taken over from, and its mail is not merged yet{}.",
+                    error.map(|error| format!(": {error}")).unwrap_or_default()
+                ),
+                "The node keeps trying, and catches up afterwards. Do not remove it before that.",
+            ),
+            RecoveryProblem::LeftUnmerged(lines) => (
+                format!(
+                    "These changes from before this node's return were not merged: {}{}.",
+                    lines[..lines.len().min(LINES_SHOWN)].join("; "),
+                    if lines.len() > LINES_SHOWN { "; and more" } else { "" }
+                ),
+                "Repeat those that you want. `mailrook recover` lists all, and dismisses them.",
+            ),
         };
-        let finding = Finding::new(Severity::Broken, "node", &"recovery", found);
+        let finding = Finding::new(severity, "node", &"recovery", found);
         finding.with_advice(advice).in_subsystem(Subsystem::Replica)
     };
     agent.problems().into_iter().map(finding).collect()

@@ -32,6 +32,7 @@ use crate::{
     files::{self, FileError, damaged},
     old_copies::OldCopies,
     outdated_peers::{OutdatedPeers, is_outdated},
+    partner_admission::PartnerAdmission,
     peer_generations::{NodeStart, PeerGenerations},
 };
 
@@ -118,6 +119,7 @@ pub struct MemberList {
     is_old_copy: AtomicBool,
     /// Nodes that a recovery has declared lost, whatever the directory says.
     lost: Mutex<BTreeSet<NodeId>>,
+    partner: PartnerAdmission,
     outdated_peers: Mutex<OutdatedPeers>,
     /// False in a test node that poses as an outdated release, and so must admit its like.
     refuses_outdated_peers: bool,
@@ -184,6 +186,7 @@ impl MemberList {
             generations,
             old_copies: Mutex::default(),
             lost: Mutex::default(),
+            partner: PartnerAdmission::default(),
             outdated_peers: Mutex::default(),
             refuses_outdated_peers: true,
             name_observer: drop,
@@ -342,6 +345,11 @@ impl MemberList {
         self.lost.lock().contains(&node)
     }
 
+    /// Admission of the other node of a pair, after it was declared lost.
+    pub fn partner(&self) -> &PartnerAdmission {
+        &self.partner
+    }
+
     /// Returns the highest generation that a node has reported.
     pub fn generation(&self, node: NodeId) -> u64 {
         self.generations.generation(node)
@@ -411,7 +419,9 @@ impl MemberList {
         let mut old_copies = self.old_copies.lock();
         match rejection.code {
             // The cluster has had a quorum since, so what this node knows is obsolete.
-            PeerRejectionCode::Removed => *old_copies = OldCopies::default(),
+            PeerRejectionCode::Removed | PeerRejectionCode::TakenOver { .. } => {
+                *old_copies = OldCopies::default()
+            }
             _ => old_copies.record_rejection(by, &rejection.message),
         }
     }
@@ -488,18 +498,19 @@ impl MemberList {
         self.address_book.save()
     }
 
-    /// Rejects removed nodes. An unknown node is assumed to have just joined, and its certificate
-    /// is sufficient proof.
+    /// Rejects removed and absent nodes. An unknown node is assumed to have just joined, and its
+    /// certificate is sufficient proof.
     fn check_not_removed(&self, node: NodeId) -> Result<(), PeerRejection> {
         let nodes = self.nodes.lock();
         let known = nodes.members.get(&node);
         if !known.is_some_and(|known| known.removed) && !self.is_lost(node) {
-            return Ok(());
+            return self.partner.check(node);
         }
         let words = format!(
             "{} {} and cannot rejoin: its data may be missing writes \
              acknowledged since its removal. Its data directory is left unchanged; with an empty \
-             data directory, it can join as a new node",
+             data directory, it can join as a new node. To save mail that only it has, cut it off \
+             from the network, and run `mailrook recover` and `mailrook export` on it",
             known.map_or_else(|| node.to_string(), |known| known.name.clone()),
             link_errors::NODE_REMOVED
         );

@@ -18,7 +18,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::clocks::ClusterClocks;
-use crate::{address_book::AddressClaim, member_list::MemberList, peer_generations::NodeStart};
+use crate::{
+    address_book::AddressClaim, member_list::MemberList, partner_admission::PairStanding,
+    peer_generations::NodeStart,
+};
 
 #[derive(Serialize, Deserialize)]
 enum Introduction {
@@ -44,6 +47,8 @@ enum Introduction {
 #[derive(Serialize, Deserialize)]
 enum StartInfo {
     V1(NodeStart),
+    /// Sent only after a node of a pair was declared lost, which needs [`Feature::Standby`].
+    V2(NodeStart, PairStanding),
 }
 
 /// Minimum change in the clock correction that is applied, to ignore network jitter.
@@ -222,10 +227,13 @@ impl PeerAdmission {
 
     /// Checks a peer's startup information. Newer versions may use a different format.
     fn record_start(&self, from: NodeId, start: &[u8]) -> Result<(), PeerRejection> {
-        match decode(start) {
-            Ok(StartInfo::V1(start)) => self.member_list.record_start(from, start),
-            Err(_) => Ok(()),
-        }
+        let (start, standing) = match decode(start) {
+            Ok(StartInfo::V1(start)) => (start, PairStanding::default()),
+            Ok(StartInfo::V2(start, standing)) => (start, standing),
+            Err(_) => return Ok(()),
+        };
+        self.member_list.partner().record_hello(from, standing);
+        self.member_list.record_start(from, start)
     }
 
     fn correct_clock(&self, node: &Node, clocks: &mut ClusterClocks) {
@@ -267,7 +275,13 @@ impl HandshakePolicy for PeerAdmission {
             return Bytes::new();
         };
         let (run, generation) = (self.run_id, self.reported(local_node.generation_at_start()));
-        encode(&StartInfo::V1(NodeStart { run_id: run, generation })).into()
+        let start = NodeStart { run_id: run, generation };
+        let standing = self.member_list.partner().standing();
+        encode(&match standing == PairStanding::default() {
+            true => StartInfo::V1(start),
+            false => StartInfo::V2(start, standing),
+        })
+        .into()
     }
 
     fn check_hello(
@@ -318,9 +332,11 @@ impl HandshakePolicy for PeerAdmission {
     /// lacks: a removal is never revoked, and a higher generation means that a newer copy of the
     /// data directory has been in use. The data is left unchanged.
     fn on_rejected(&self, by: NodeId, rejection: &PeerRejection) {
+        let partner = self.member_list.partner();
         let for_good = match rejection.code {
             PeerRejectionCode::Unspecified => false,
             PeerRejectionCode::Removed => true,
+            PeerRejectionCode::TakenOver { takeover } => partner.must_yield_to(takeover),
             // An older report from this process may have arrived after a newer one.
             PeerRejectionCode::StaleData { known_generation } => {
                 self.highest_generation_sent.load(Ordering::Acquire) < known_generation
@@ -333,7 +349,8 @@ impl HandshakePolicy for PeerAdmission {
             }
         };
         // Two sides that were recovered without each other must not both stop.
-        if !for_good || self.member_list.is_lost(by) {
+        let is_absent = partner.absence().is_some_and(|absence| absence.node == by);
+        if !for_good || is_absent || self.member_list.is_lost(by) {
             return;
         }
         self.member_list.record_rejection(by, rejection);
@@ -344,6 +361,9 @@ impl HandshakePolicy for PeerAdmission {
             Some(LocalNode::Damaged(_)) | None => {
                 tracing::error!(by = name, %rejection, "rejected")
             }
+        }
+        if let PeerRejectionCode::TakenOver { takeover } = rejection.code {
+            return partner.notify_takeover(takeover);
         }
         // Blocking is harmless here, because the node serves nothing. Each rejection retries a
         // failed write. A node without a store has no votes or mail to forget.

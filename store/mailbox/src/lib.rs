@@ -34,6 +34,7 @@ mod mailbox_names;
 mod mailbox_reader;
 mod maildrop_lock;
 mod message;
+mod outline;
 mod part;
 mod purge;
 mod query_handler;
@@ -70,8 +71,9 @@ pub use export::{
     BODY_RECORDS, body_chunk_keys, body_part_keys, chunk_keys, message_body_key, visit_chunk_keys,
 };
 pub use mailrook_shard::*;
+pub use outline::read_outline;
 pub use part::{AttachmentUsage, PART_KEYS, attachment_usage, mark_part_lost};
-pub use purge::finish_purges;
+pub use purge::{finish_purges, mailboxes_awaiting_purge};
 pub use query_handler::{NoOpCheck, answered_version, execute_query, mailbox_version};
 pub use queue::edit::kept_original_body;
 pub use replay::{

@@ -7,12 +7,14 @@
 
 mod abandoned_history;
 mod deferral;
+mod former_primary;
 mod former_replicas;
 mod site_state;
 mod staged_accounts;
 
 pub use abandoned_history::{AbandonedHistory, ForkCandidate};
 pub use deferral::{recipient_deferral, site_deferral, unknown_recipient_deferral};
+pub use former_primary::{FormerPrimary, has_unmerged_history};
 pub use former_replicas::{expect_replicas, forget_replicas, former_replicas};
 pub use site_state::{CloneMark, RepositoryCheck, SiteOrigin, SiteState, holds_mail, mark_clone};
 pub use staged_accounts::{defer_while_staged, prune_staged};

@@ -12,8 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use mailrook_cluster::{
-    LogAnchor, Node, QuorumRecovery, RaftRole, SurvivingReplica, recovery_term,
-    simulation::run_blocking,
+    LogAnchor, Node, QuorumRecovery, RaftRole, SurvivingReplica, simulation::run_blocking,
 };
 use mailrook_control::MemberList;
 use mailrook_kv::ReadView;
@@ -27,6 +26,7 @@ use crate::{
     Decision, DirectoryFacts, Member, NodeDescription, Plan, PlanRecord, RecoveryChannel,
     RecoveryError, RecoveryFiles, RecoveryProblem, Reply, Request, Response, Stage,
     protocol::decode_reply,
+    return_record::{ReturnRecord, ReturnStage},
 };
 
 /// Time for a leader to confirm its quorum.
@@ -78,6 +78,10 @@ pub struct RecoveryAgent {
     pub(crate) changed: Notify,
     /// Problems that the follow-up has found.
     pub(crate) findings: Mutex<Vec<RecoveryProblem>>,
+    /// This node's latest return after a takeover. The lock is held while its file is written.
+    pub(crate) returned: Mutex<Option<ReturnRecord>>,
+    /// Cause of the last failed attempt to complete that return.
+    pub(crate) merge_error: Mutex<Option<String>>,
     awaits_restart: AtomicBool,
     /// Begins the restart of the server.
     restart: Box<dyn Fn() + Send + Sync>,
@@ -93,6 +97,8 @@ impl RecoveryAgent {
             changing: Default::default(),
             changed: Notify::new(),
             findings: Mutex::default(),
+            returned: Mutex::default(),
+            merge_error: Mutex::default(),
             awaits_restart: AtomicBool::new(false),
             restart: Box::new(restart),
         }
@@ -106,11 +112,8 @@ impl RecoveryAgent {
     /// Takes the plan that [`RecoveryFiles::apply`] has returned.
     pub fn resume(&self, record: Option<PlanRecord>) {
         *self.record.lock() = record;
-    }
-
-    /// Has the member list refuse the nodes that were declared lost.
-    pub fn refuse_lost(&self, members: &MemberList) {
-        members.declare_lost(self.lost().into_keys());
+        // An unreadable file has already failed that call.
+        *self.returned.lock() = self.files.load_return().ok().flatten();
     }
 
     /// Starts answering. The node must not be connected to others yet.
@@ -118,9 +121,18 @@ impl RecoveryAgent {
     /// # Errors
     /// Fails if the replicas of a prepared plan cannot be stopped.
     pub async fn attach(&self, access: NodeAccess) -> Result<(), RecoveryError> {
-        if let Some(record) = self.record().filter(|record| record.stage == Stage::Prepared) {
-            access.protect(&record);
-            access.set_aside(&record.set_aside, true).await?;
+        let stage = self.returned.lock().as_ref().map(|record| record.stage);
+        let has_replicas = access.node().is_ok_and(|node| node.groups().next().is_some());
+        if stage == Some(ReturnStage::Yielded) && has_replicas {
+            let text =
+                "a read error has kept this node from giving up its replicas: start it again";
+            return Err(RecoveryError::failed(text));
+        }
+        if let Some(record) = self.record() {
+            access.follow(&record);
+            if record.stage == Stage::Prepared {
+                access.set_aside(&record.set_aside, true).await?;
+            }
         }
         *self.access.lock() = Some(access);
         Ok(())
@@ -130,14 +142,23 @@ impl RecoveryAgent {
     pub async fn answer(&self, from: Option<NodeId>, request: &[u8]) -> Vec<u8> {
         let reply = async {
             let others = self.access()?.peers.map(|(members, _)| members.others());
+            let request = mailrook_kv::decode(request);
+            let ends_split = matches!(
+                request,
+                Ok(Request::DescribeToPartner | Request::Keep | Request::Yield { .. })
+            );
             let is_removed = |node| {
-                self.lost().contains_key(&node)
+                let is_lost = match self.absent() == Some(node) {
+                    true => !ends_split,
+                    false => self.lost().contains_key(&node),
+                };
+                is_lost
                     || others.is_some_and(|all| all.get(&node).is_some_and(|known| known.removed))
             };
             if from.is_some_and(is_removed) {
                 return Err(RecoveryError::Disowned);
             }
-            match mailrook_kv::decode(request) {
+            match request {
                 Ok(Request::Relay { .. }) if from.is_some() => Err(RecoveryError::Unsupported),
                 Ok(request) => self.call(request).await,
                 Err(_) => Err(RecoveryError::Unsupported),
@@ -154,6 +175,17 @@ impl RecoveryAgent {
         self.record.lock().as_ref().map(|record| record.lost.clone()).unwrap_or_default()
     }
 
+    pub(crate) fn absent(&self) -> Option<NodeId> {
+        Some(self.record.lock().as_ref()?.absence?.node)
+    }
+
+    /// Stops answering, and begins the restart of the server.
+    pub(crate) fn restart_now(&self) {
+        // The network holds this agent, so neither would ever be freed.
+        *self.access.lock() = None;
+        (self.restart)();
+    }
+
     pub(crate) fn access(&self) -> Result<NodeAccess, RecoveryError> {
         let starting = || RecoveryError::Interrupted("it is starting".to_owned());
         self.access.lock().clone().ok_or_else(starting)
@@ -164,7 +196,7 @@ impl RecoveryAgent {
         let (files, saved) = (self.files.clone(), record.clone());
         blocking(move || files.save(&saved)).await?;
         tracing::warn!(plan = record.plan.id, stage = ?record.stage, "the recovery has advanced");
-        self.access.lock().iter().for_each(|access| access.protect(&record));
+        self.access.lock().iter().for_each(|access| access.follow(&record));
         *self.record.lock() = Some(record);
         self.changed.notify_one();
         Ok(())
@@ -183,7 +215,12 @@ impl RecoveryAgent {
                 let reply = self.call(Request::Describe.relayed(to, address)).await;
                 return Ok(Response::Answers(!matches!(reply, Err(RecoveryError::Silent(_)))));
             }
-            Request::Describe => return self.describe(access).await,
+            Request::Describe | Request::DescribeToPartner => return self.describe(access).await,
+            Request::Keep => return self.keep().await.map(|()| Response::Done),
+            Request::ReadFork { shard, offset } => {
+                let files = self.files.clone();
+                return blocking(move || files.read_fork(shard, offset).map(Response::Page)).await;
+            }
             Request::ReadLog { shard, after } => return access.read_log(shard, after).await,
             _ => {}
         }
@@ -197,10 +234,15 @@ impl RecoveryAgent {
                 let files = self.files.clone();
                 blocking(move || files.store_entries((plan, batch, shard), &entries)).await?;
             }
-            Request::Restart if self.awaits_restart.load(Ordering::Acquire) => {
-                // The network holds this agent, so neither would ever be freed.
-                *self.access.lock() = None;
-                (self.restart)();
+            Request::Restart if self.awaits_restart.load(Ordering::Acquire) => self.restart_now(),
+            Request::Yield { plan, takeover } => {
+                let is_meant = |of: &PlanRecord| of.plan.id == plan && of.absence.is_some();
+                self.record().filter(is_meant).ok_or(RecoveryError::Conflict)?;
+                self.yield_to(takeover)?;
+            }
+            Request::DismissUnmerged => {
+                let takeover = self.returned.lock().as_ref().map_or(0, |record| record.takeover);
+                self.update_return(takeover, |record| record.left.clear())?;
             }
             _ => {}
         }
@@ -209,7 +251,11 @@ impl RecoveryAgent {
 
     async fn describe(&self, access: NodeAccess) -> Reply {
         let (cluster, id) = access.identity;
+        let unmerged = self.returned.lock().as_ref().map(|record| record.left.clone());
         let mut node = NodeDescription {
+            partner: access.node().ok().and_then(|node| node.pair_state()?.partner),
+            synced: access.node().ok().and_then(|node| node.standby_synced_at()),
+            unmerged: unmerged.unwrap_or_default(),
             id,
             cluster,
             members: BTreeMap::from([(id, access.member.clone())]),
@@ -267,9 +313,7 @@ impl RecoveryAgent {
             return access.set_aside(&record.set_aside, true).await;
         }
         let is_free = before.as_ref().is_none_or(|before| {
-            Some(before.plan.id) == previous
-                && before.plan.id != plan.id
-                && !matches!(before.stage, Stage::Prepared | Stage::Decided)
+            Some(before.plan.id) == previous && before.plan.id != plan.id && !before.is_open()
         });
         if !is_free {
             return Err(RecoveryError::Conflict);
@@ -281,8 +325,10 @@ impl RecoveryAgent {
         let set_aside: BTreeSet<ShardId> = shards.collect();
         let (stage, changed, lost) = (Stage::Prepared, Timestamp::now(), self.lost());
         let stopped = set_aside.clone();
+        let absence = before.as_ref().and_then(|before| before.absence);
         let (decision, terms) = (None, before.map(|before| before.terms).unwrap_or_default());
-        let record = PlanRecord { node, plan, stage, changed, decision, set_aside, lost, terms };
+        let record =
+            PlanRecord { node, plan, stage, changed, decision, set_aside, lost, terms, absence };
         self.save(record).await?;
         access.set_aside(&stopped, true).await
     }
@@ -310,14 +356,11 @@ impl RecoveryAgent {
         access.set_aside(&record.set_aside, true).await?;
         // Every node caches the directory, whose versions a recovered meta group may use again.
         let is_meta = decision.groups.contains_key(&ShardId::META);
-        let terms = decision.groups.iter().map(|(shard, of)| (*shard, recovery_term(of.term)));
-        record.terms.extend(terms);
-        record.decision = Some(decision);
-        record.lost.extend(record.plan.lost.clone());
+        record.decide(decision);
         let restarts = is_meta || record.changes_store();
         self.save(record.at(if restarts { Stage::Decided } else { Stage::Applied })).await?;
         self.awaits_restart.fetch_or(restarts, Ordering::AcqRel);
-        access.peers.iter().for_each(|(members, _)| self.refuse_lost(members));
+        access.peers.iter().for_each(|(members, _)| self.declare_lost(members));
         Ok(())
     }
 
@@ -336,13 +379,22 @@ impl NodeAccess {
         })
     }
 
+    pub(crate) fn node(&self) -> Result<Arc<Node>, RecoveryError> {
+        match &self.replicas {
+            LocalReplicas::Running(node) => running(node),
+            _ => Err(RecoveryError::Interrupted("its store is not open".to_owned())),
+        }
+    }
+
     /// Keeps the replicas that a plan may choose until it is applied, whatever a directory says.
-    fn protect(&self, record: &PlanRecord) {
-        let is_open = matches!(record.stage, Stage::Prepared | Stage::Decided);
-        if let LocalReplicas::Running(node) = &self.replicas
-            && let Some(node) = node.upgrade()
-        {
-            node.protect_replicas(record.plan.groups.iter().copied().filter(|_| is_open).collect());
+    /// Lets a primary go on without an absent node.
+    fn follow(&self, record: &PlanRecord) {
+        if let Ok(node) = self.node() {
+            let groups = record.plan.groups.iter().copied().filter(|_| record.is_open());
+            node.protect_replicas(groups.collect());
+            if record.absence.is_some() {
+                node.release_primary();
+            }
         }
     }
 
@@ -399,7 +451,7 @@ fn facts(view: &dyn ReadView, time_ms: i64) -> Option<DirectoryFacts> {
     })
 }
 
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RecoveryError> + Send + 'static,
 ) -> Result<T, RecoveryError> {
     run_blocking(work).await.map_err(RecoveryError::failed)?

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mailrook_cluster::ReplicaReport;
 use mailrook_types::{NodeId, ShardId};
 
-use crate::{DirectoryFacts, Survey};
+use crate::{DirectoryFacts, NodeDescription, Survey};
 
 impl Survey<'_> {
     /// Survivors that run from old copies of their data directories.
@@ -65,16 +65,25 @@ impl Survey<'_> {
         replicas.max_by_key(|(_, replica)| position(replica))
     }
 
-    /// Highest term that a replica of the group has seen, or that a recovery has begun.
+    /// Term that a recovery of the group follows: at least the highest that any node knows.
     pub fn term(&self, shard: ShardId) -> u64 {
-        let begun = self.records().filter_map(|record| record.terms.get(&shard).copied());
-        self.replicas(shard).map(|(_, replica)| replica.term).chain(begun).max().unwrap_or(0)
+        let term = self.nodes.values().map(|node| node.term(shard)).max().unwrap_or(0);
+        self.pair().map_or(term, |pair| pair.own_term(term))
     }
 
     fn replicas(&self, shard: ShardId) -> impl Iterator<Item = (NodeId, &ReplicaReport)> {
         self.nodes.values().filter_map(move |node| {
             Some((node.id, node.replicas.iter().find(|replica| replica.shard == shard)?))
         })
+    }
+}
+
+impl NodeDescription {
+    /// Highest term that its replica of the group has seen, or that a recovery has begun.
+    pub(crate) fn term(&self, shard: ShardId) -> u64 {
+        let begun = self.record.as_ref().and_then(|record| record.terms.get(&shard).copied());
+        let replica = self.replicas.iter().find(|replica| replica.shard == shard);
+        begun.max(replica.map(|replica| replica.term)).unwrap_or(0)
     }
 }
 

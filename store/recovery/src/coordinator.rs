@@ -11,7 +11,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_cluster::{ImportedEntry, LogAnchor, recovery_count, simulation};
-use mailrook_store_api::{meta::MetaCommand, shard::ShardCommand};
+use mailrook_store_api::{
+    meta::{IDS_SKIPPED, MetaCommand},
+    shard::ShardCommand,
+};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::time::{Instant, sleep};
 
@@ -25,10 +28,6 @@ pub const RESTART_WINDOW: Duration = Duration::from_secs(120);
 
 /// Interval between surveys while nodes restart.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Number of account and client IDs that a recovered meta group skips: more than could have been
-/// allocated in the hours that it may have lost.
-const IDS_SKIPPED: u64 = 1_000_000;
 
 impl<'a> Survey<'a> {
     /// Takes surveys until no plan is half way between two stages, and then
@@ -71,7 +70,11 @@ impl<'a> Survey<'a> {
     ///
     /// # Errors
     /// Fails without random numbers.
-    pub fn propose(&self, groups: BTreeSet<ShardId>) -> Result<Plan, RecoveryError> {
+    pub fn propose(&self, mut groups: BTreeSet<ShardId>) -> Result<Plan, RecoveryError> {
+        let pair = self.pair();
+        if pair.is_some() && !groups.is_empty() {
+            groups.insert(ShardId::META);
+        }
         Ok(Plan {
             id: random_id()?,
             survivors: self.nodes.keys().copied().collect(),
@@ -79,6 +82,7 @@ impl<'a> Survey<'a> {
             old_copies: self.old_copies(),
             groups,
             replaces_site: false,
+            pair,
         })
     }
 
@@ -127,8 +131,7 @@ impl<'a> Survey<'a> {
     /// Repeats the skip of each recovery after `term`, since its source may have assigned UIDs and
     /// IDs before it was lost too.
     pub fn unseen_skips(&self, shard: ShardId, term: u64) -> Vec<Vec<u8>> {
-        let recoveries = recovery_count(term)..recovery_count(self.term(shard));
-        recoveries.flat_map(|_| first_commands(shard)).collect()
+        skips_between(shard, term, self.term(shard))
     }
 
     /// Sends the chosen replica entries that follow its applied ones, or those sent before.
@@ -266,6 +269,11 @@ pub(crate) fn first_commands(shard: ShardId) -> Vec<Vec<u8>> {
         ShardId::META => MetaCommand::SkipIds { by: IDS_SKIPPED }.encode(),
         _ => ShardCommand::SkipNumbers.encode(),
     }]
+}
+
+/// Returns the first commands of each recovery between two terms.
+pub(crate) fn skips_between(shard: ShardId, from: u64, to: u64) -> Vec<Vec<u8>> {
+    (recovery_count(from)..recovery_count(to)).flat_map(|_| first_commands(shard)).collect()
 }
 
 pub(crate) fn random_id() -> Result<u64, RecoveryError> {

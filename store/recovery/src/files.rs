@@ -4,6 +4,9 @@
 //! recovery/plan                         the latest plan, as a versioned record
 //! recovery/work/PLAN/BATCH-SHARD/INDEX  entries for a replica, from that index on
 //! recovery/work/PLAN/restored/          data directory with the groups restored from the backup
+//! recovery/fork/SHARD                   the group's state at this node's takeover, until the merge
+//! recovery/return                       this node's latest return after a takeover
+//! recovery/merge/                       progress of its merge
 //! ```
 
 use std::{
@@ -16,12 +19,14 @@ use mailrook_cluster::{
     ImportedEntry, Node, NodeOpenError, QuorumRecovery, ReplicaReport, replace_file,
 };
 use mailrook_control::{MemberList, QuorumRecoveredGroups};
+use mailrook_kv::RecordError;
 use mailrook_recovery_state::AbandonedHistory;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 
 use crate::{
-    Decision, GroupDecision, GroupSource, Plan, PlanRecord, RecoveryError, Stage,
+    Decision, GroupDecision, GroupSource, PairPlan, Plan, PlanRecord, RecoveryError, Stage,
     coordinator::{first_commands, random_id},
+    return_record::ReturnStage,
 };
 
 /// Paths in a node's data directory.
@@ -41,13 +46,22 @@ impl RecoveryFiles {
     /// # Errors
     /// Fails if the file is unreadable.
     pub fn load(&self) -> Result<Option<PlanRecord>, RecoveryError> {
-        let path = self.plan_path();
-        let record = match fs::read(&path) {
+        self.read_own(&self.plan_path(), PlanRecord::decode, |record| record.node)
+    }
+
+    /// Reads a record, unless another identity has left it behind.
+    pub(crate) fn read_own<T>(
+        &self,
+        path: &Path,
+        decode: fn(&[u8]) -> Result<T, RecordError>,
+        owner: fn(&T) -> NodeId,
+    ) -> Result<Option<T>, RecoveryError> {
+        let record = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => PlanRecord::decode(&read.map_err(at(&path))?).map_err(at(&path))?,
+            read => decode(&read.map_err(at(path))?).map_err(at(path))?,
         };
         let identity = Node::read_identity(&self.store).map_err(RecoveryError::failed)?;
-        Ok(identity.is_some_and(|(_, node)| node == record.node).then_some(record))
+        Ok(identity.is_some_and(|(_, node)| node == owner(&record)).then_some(record))
     }
 
     /// Directory in which the command restores the groups of a plan.
@@ -55,7 +69,7 @@ impl RecoveryFiles {
         self.work(plan).join("restored")
     }
 
-    /// Applies a decision that waits for the node's start. `open` opens the store.
+    /// Applies a decision or a return that waits for the node's start. `open` opens the store.
     ///
     /// # Errors
     /// Fails if the store cannot be changed. The next call continues.
@@ -63,6 +77,9 @@ impl RecoveryFiles {
         &self,
         open: impl FnOnce() -> Result<QuorumRecovery, NodeOpenError>,
     ) -> Result<Option<PlanRecord>, RecoveryError> {
+        if let Some(yielded) = self.load_return()?.filter(|of| of.stage == ReturnStage::Yielded) {
+            return self.give_up_history(yielded, open()).map(|()| None);
+        }
         let record = match self.load()? {
             Some(record) if record.stage == Stage::Decided => record,
             other => return Ok(other),
@@ -96,7 +113,7 @@ impl RecoveryFiles {
         abandoned: Option<AbandonedHistory>,
     ) -> Result<(), RecoveryError> {
         let before = self.load()?;
-        if before.as_ref().is_some_and(|of| matches!(of.stage, Stage::Prepared | Stage::Decided)) {
+        if before.as_ref().is_some_and(PlanRecord::is_open) {
             let text = "`mailrook recover` has begun: start the server, and run that again";
             return Err(RecoveryError::failed(text));
         }
@@ -113,6 +130,7 @@ impl RecoveryFiles {
             old_copies: is_old_copy.then_some(node).into_iter().collect(),
             groups: decision.groups.keys().copied().collect(),
             replaces_site: false,
+            pair: None,
         };
         self.save(&PlanRecord {
             node,
@@ -122,6 +140,7 @@ impl RecoveryFiles {
             decision: Some(decision),
             set_aside: Default::default(),
             terms: before.as_ref().map(|before| before.terms.clone()).unwrap_or_default(),
+            absence: before.as_ref().and_then(|before| before.absence),
             lost: before.map(|before| before.lost).unwrap_or_default(),
         })?;
         self.apply(|| QuorumRecovery::open(&self.store)).map(drop)
@@ -130,7 +149,7 @@ impl RecoveryFiles {
     /// Stores the record. Entries and restored groups are deleted once the plan needs them no more.
     pub(crate) fn save(&self, record: &PlanRecord) -> Result<(), RecoveryError> {
         write(&self.plan_path(), &record.encode())?;
-        if !matches!(record.stage, Stage::Prepared | Stage::Decided) {
+        if !record.is_open() {
             // There usually are none.
             drop(fs::remove_dir_all(self.recovery.join("work")));
         }
@@ -176,6 +195,10 @@ impl RecoveryFiles {
             store.recover_after(*shard, group.term, files.into_iter().map(read), commands)?;
             tracing::warn!(%shard, source = ?group.source, "recovered the group on this node");
         }
+        let is_fork = |pair: PairPlan| pair.stays == record.node && pair.overruled.is_none();
+        if record.takes_over() && record.plan.pair.is_some_and(is_fork) {
+            self.record_fork(store, record)?;
+        }
         if record.plan.old_copies.contains(&record.node) {
             store.raise_generation(record.decision.as_ref().map_or(0, |of| of.generation))?;
             MemberList::open(self.cluster.join("nodes"), record.node)?.unmark_old_copy()?;
@@ -183,7 +206,11 @@ impl RecoveryFiles {
         Ok(())
     }
 
-    fn plan_path(&self) -> PathBuf {
+    pub(crate) fn merge_folder(&self) -> PathBuf {
+        self.recovery.join("merge")
+    }
+
+    pub(crate) fn plan_path(&self) -> PathBuf {
         self.recovery.join("plan")
     }
 
@@ -197,7 +224,7 @@ impl RecoveryFiles {
 }
 
 /// Durably writes a file, with the three levels of directories that it may need.
-fn write(path: &Path, bytes: &[u8]) -> Result<(), RecoveryError> {
+pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), RecoveryError> {
     if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
         fs::create_dir_all(folder).map_err(at(folder))?;
         for parent in folder.ancestors().skip(1).take(3) {
@@ -220,6 +247,6 @@ fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn at<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> RecoveryError {
+pub(crate) fn at<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> RecoveryError {
     move |error| RecoveryError::Failed(format!("{}: {error}", path.display()))
 }

@@ -13,7 +13,10 @@ use mailrook_store_api::{
 use mailrook_types::Timestamp;
 use tokio::time::timeout;
 
-use crate::{PlanRecord, RecoveryAgent, RecoveryChannel, RecoveryError, Request, Stage};
+use crate::{
+    PlanRecord, RecoveryAgent, RecoveryChannel, RecoveryError, Request, Stage,
+    partner::record_former_primary,
+};
 
 /// Longest interval between probes of the lost nodes. Until then it is a tenth of the plan's age.
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -35,14 +38,29 @@ pub enum RecoveryProblem {
     Returned(String),
     /// The lost node with this name was recovered without this one.
     Diverged(String),
+    /// This node and the one of its pair with this name have both gone on alone.
+    Split(String),
+    /// This node's former history awaits its merge, whose last attempt may have failed.
+    Unmerged(Option<String>),
+    /// A merge has ended without these things.
+    LeftUnmerged(Vec<String>),
 }
 
 impl RecoveryAgent {
     /// Lists the current problems.
     pub fn problems(&self) -> Vec<RecoveryProblem> {
         let mut problems = self.findings.lock().clone();
-        if self.record().is_some_and(|of| matches!(of.stage, Stage::Prepared | Stage::Decided)) {
+        if self.record().as_ref().is_some_and(PlanRecord::is_open) {
             problems.push(RecoveryProblem::Unfinished);
+        }
+        let (returned, error) = (self.returned.lock().clone(), self.merge_error.lock().clone());
+        if let Some(record) = returned {
+            if !record.is_merged() || error.is_some() {
+                problems.push(RecoveryProblem::Unmerged(error));
+            }
+            if !record.left.is_empty() {
+                problems.push(RecoveryProblem::LeftUnmerged(record.left));
+            }
         }
         problems
     }
@@ -71,6 +89,9 @@ impl RecoveryAgent {
         record: PlanRecord,
         directory: &dyn AccountDirectory,
     ) -> Result<(), RecoveryError> {
+        if record.plan.pair.is_some_and(|pair| pair.stays == record.node) {
+            record_former_primary(&record, directory).await.map_err(RecoveryError::failed)?;
+        }
         let recorded = match record.plan.survivors.first() == Some(&record.node) {
             true => record_outcome(&record, directory).await,
             // A slow node would record a history again that has since been merged.
@@ -86,11 +107,16 @@ impl RecoveryAgent {
 
     /// Returns true if a lost node answers.
     async fn probe_lost(&self) -> bool {
-        let mut returned = Vec::new();
+        let (mut returned, absent) = (Vec::new(), self.absent());
         for (to, lost) in self.lost() {
             returned.push(match self.call(Request::Describe.relayed(to, lost.address)).await {
                 Err(RecoveryError::Silent(_)) => continue,
+                Err(RecoveryError::Disowned) if absent == Some(to) => {
+                    RecoveryProblem::Split(lost.name)
+                }
                 Err(RecoveryError::Disowned) => RecoveryProblem::Diverged(lost.name),
+                // It returns by itself.
+                _ if absent == Some(to) => continue,
                 _ => RecoveryProblem::Returned(lost.name),
             });
         }
@@ -105,14 +131,17 @@ async fn record_outcome(
     record: &PlanRecord,
     directory: &dyn AccountDirectory,
 ) -> Result<(), StoreError> {
-    if let Some(history) = record.decision.as_ref().and_then(|of| of.abandoned.clone()) {
+    // The absent node of a pair has its history, and needs no backup.
+    let decision = record.decision.as_ref().filter(|_| !record.takes_over());
+    if let Some(history) = decision.and_then(|of| of.abandoned.clone()) {
         history.record(directory).await?;
     }
     let nodes = node_records(directory).await?;
     let copies = directory.read(meta_query::cluster_settings()).await?.copies;
     let stores = nodes.iter().filter(|node| node.has_store()).count();
     for node in &nodes {
-        if node.is_member() && record.lost.contains_key(&node.id) {
+        let is_absent = record.absence.is_some_and(|absence| absence.node == node.id);
+        if node.is_member() && record.lost.contains_key(&node.id) && !is_absent {
             expect_replicas(directory, copies.min(u8::try_from(stores).unwrap_or(u8::MAX))).await?;
             keep_secret_at_removal(directory, node.id, &nodes).await?;
             let removed = directory.write(meta_command::remove_lost_node(node.id)).await?;

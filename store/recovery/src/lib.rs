@@ -8,6 +8,9 @@
 //! Every step goes to the survivors in the order of their IDs, and ends at the first refusal. The
 //! first survivor thereby settles all races. `docs/design/recovery.md` has the rationale.
 //!
+//! In a pair with a primary, the lost node stays a member. When it returns after a takeover, it gives
+//! up its replicas, and hands their tables to a [`HistoryMerger`].
+//!
 //! *Architecture Invariant:* this crate knows neither the backup repository nor its key, and changes
 //! no membership of a running group.
 
@@ -16,14 +19,24 @@ mod assessment;
 mod coordinator;
 mod files;
 mod follow_up;
+mod fork;
+mod keep;
+mod merger;
+mod pair;
+mod partner;
 mod plan;
 mod protocol;
+mod return_record;
+mod returning;
 mod survey;
 
 pub use agent::{LocalReplicas, NodeAccess, RecoveryAgent, RecoveryDialer};
 pub use coordinator::RESTART_WINDOW;
 pub use files::RecoveryFiles;
 pub use follow_up::RecoveryProblem;
+pub use keep::keep_node;
+pub use merger::{HistoryMerger, MergeOutcome, ReturnedGroup, ReturnedState, ReturnedTables};
+pub use pair::PairPlan;
 pub use plan::{Decision, GroupDecision, GroupSource, Member, Plan, PlanRecord, Stage};
 pub use protocol::{
     DirectoryFacts, NodeDescription, RecoveryChannel, RecoveryError, Reply, Request, Response,

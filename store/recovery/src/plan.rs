@@ -2,9 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mailrook_cluster::{recovery_count, recovery_term};
+use mailrook_control::Absence;
 use mailrook_recovery_state::AbandonedHistory;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
+
+use crate::PairPlan;
 
 /// Node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,15 @@ pub struct Plan {
     pub groups: BTreeSet<ShardId>,
     /// True if a backed-up site takes the place of this new cluster.
     pub replaces_site: bool,
+    /// The pair, if one of its nodes goes on without the other.
+    pub pair: Option<PairPlan>,
+}
+
+impl Plan {
+    /// Lists the lost nodes that do not stay members.
+    pub fn removed(&self) -> impl Iterator<Item = &NodeId> {
+        self.lost.keys().filter(|id| self.pair.is_none_or(|pair| pair.absent != **id))
+    }
 }
 
 /// Choices that are made once the groups' replicas have stopped.
@@ -99,6 +112,8 @@ pub struct PlanRecord {
     pub lost: BTreeMap<NodeId, Member>,
     /// First term of each group's latest decided recovery.
     pub terms: BTreeMap<ShardId, u64>,
+    /// The one of the lost nodes that stays a member, until it returns or is removed.
+    pub absence: Option<Absence>,
 }
 
 mailrook_kv::wire_format!(PlanRecord, "plan of a recovery");
@@ -113,6 +128,30 @@ impl PlanRecord {
     /// True if the decision changes the node's files.
     pub(crate) fn changes_store(&self) -> bool {
         self.own_groups().next().is_some() || self.plan.old_copies.contains(&self.node)
+    }
+
+    /// True while the plan keeps replicas stopped, or waits for a restart.
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.stage, Stage::Prepared | Stage::Decided)
+    }
+
+    /// True if the plan is a takeover in a pair.
+    pub(crate) fn takes_over(&self) -> bool {
+        self.plan.pair.is_some() && !self.plan.groups.is_empty()
+    }
+
+    /// Takes the plan's decision, with what later plans must remember of it.
+    pub(crate) fn decide(&mut self, decision: Decision) {
+        let terms = decision.groups.iter().map(|(shard, of)| (*shard, recovery_term(of.term)));
+        self.terms.extend(terms);
+        self.lost.extend(self.plan.lost.clone());
+        if let Some(PairPlan { absent: node, .. }) = self.plan.pair {
+            let term = self.terms.get(&ShardId::META).filter(|_| self.takes_over());
+            let earlier = self.absence.filter(|of| of.node == node).and_then(|of| of.takeover);
+            let takeover = term.copied().map(recovery_count).or(earlier);
+            self.absence = Some(Absence { node, takeover });
+        }
+        self.decision = Some(decision);
     }
 
     /// Moves on to a stage.

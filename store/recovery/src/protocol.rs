@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::BoxFuture;
 use mailrook_cluster::{ImportedEntry, LogAnchor, ReplicaReport};
 use mailrook_store_api::meta::MachineRecords;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -39,6 +39,16 @@ pub enum Request {
     Restart,
     /// Asks whether the node `to`, which was last known at `address`, answers this one.
     Probe { to: NodeId, address: String },
+    /// Reads the record of a group's fork, from this byte on.
+    ReadFork { shard: ShardId, offset: u64 },
+    /// Forgets what the node's merges have left.
+    DismissUnmerged,
+    /// Like [`Request::Describe`]. The absent node of a pair may send this and the next two.
+    DescribeToPartner,
+    /// Keeps the node's history, although the absent node has gone on alone too.
+    Keep,
+    /// Gives up the node's history for that of a takeover, unless its latest plan is not `plan`.
+    Yield { plan: u64, takeover: u64 },
 }
 
 /// Result of a request.
@@ -55,6 +65,8 @@ pub enum Response {
     Entries(Option<Vec<ImportedEntry>>),
     /// Result of a probe.
     Answers(bool),
+    /// Part of a file; empty at its end.
+    Page(Vec<u8>),
 }
 
 /// State of a node.
@@ -82,6 +94,12 @@ pub struct NodeDescription {
     pub record: Option<PlanRecord>,
     /// True if that plan needs a restart of the server.
     pub awaits_restart: bool,
+    /// The other storage node, if the two are a pair with a primary.
+    pub partner: Option<NodeId>,
+    /// Time up to which a standby has all that its primary committed, if it knows.
+    pub synced: Option<Timestamp>,
+    /// Lines on what its merges have left.
+    pub unmerged: Vec<String>,
 }
 
 /// Part of one replica's account directory, which may be outdated.

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, Timestamp};
 
 use crate::{
-    Member, NodeDescription, PlanRecord, RecoveryChannel, RecoveryError, Reply, Request, Response,
-    Stage,
+    Member, NodeDescription, PlanRecord, RESTART_WINDOW, RecoveryChannel, RecoveryError, Reply,
+    Request, Response, Stage,
 };
 
 /// Answers of all members that any of them knows.
@@ -80,7 +80,13 @@ impl<'a> Survey<'a> {
             let members = self.members.iter().filter(|(_, member)| is_it(&member.name));
             let member = members.max_by_key(|(id, _)| self.nodes.contains_key(id));
             // A repeated command finds the node removed, or its successor running.
-            let is_done = self.records().flat_map(|of| of.lost.values()).any(|of| is_it(&of.name));
+            let mut declared = self.records().flat_map(|of| {
+                // The node of a pair may return while the command still runs.
+                let is_recent = Timestamp::now().distance(of.changed) < RESTART_WINDOW;
+                let is_decided = is_recent && of.decision.is_some();
+                of.lost.values().chain(of.plan.lost.values().filter(move |_| is_decided))
+            });
+            let is_done = declared.any(|of| is_it(&of.name));
             let is_removed = self.nodes.values().flat_map(|of| of.removed.values()).any(is_it);
             match member {
                 Some((id, _)) if self.nodes.contains_key(id) && !is_done => {
@@ -199,12 +205,12 @@ impl<'a> Survey<'a> {
 }
 
 /// True if `given` is a node's name, or its first label.
-fn refers_to(given: &str, name: &str) -> bool {
+pub(crate) fn refers_to(given: &str, name: &str) -> bool {
     let label = name.split_once('.').map_or(name, |(label, _)| label);
     given.eq_ignore_ascii_case(name) || given.eq_ignore_ascii_case(label)
 }
 
-fn description(reply: Reply) -> Result<NodeDescription, RecoveryError> {
+pub(crate) fn description(reply: Reply) -> Result<NodeDescription, RecoveryError> {
     match reply? {
         Response::Description(node) => Ok(*node),
         _ => Err(RecoveryError::failed("unexpected response")),

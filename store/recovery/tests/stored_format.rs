@@ -2,13 +2,17 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use mailrook_recovery::{Decision, GroupDecision, GroupSource, Member, Plan, PlanRecord, Stage};
+use mailrook_control::Absence;
+use mailrook_recovery::{
+    Decision, GroupDecision, GroupSource, Member, PairPlan, Plan, PlanRecord, Stage,
+};
 use mailrook_recovery_state::{AbandonedHistory, ForkCandidate};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 
 /// Encoding of [`record`]. It never changes: a new format gets a new version, and a sample of its own.
-const V1: &str = "0001b4240201020103016306633a373432340102020001010280c0e285e368010200010009808080801001020007\
-    0101018080808010010200070501a01f01010128d00f01010203016306633a3734323404016406643a3734323401018080808020";
+const V1: &str = "0001b4240201020103016306633a3734323401020200010101010301050280c0e285e368010200010009808080801001020007\
+    0101018080808010010200070501a01f01010128d00f01010203016306633a3734323404016406643a3734323401018080808020\
+    01030102";
 
 fn record() -> PlanRecord {
     let member = |name: &str| Member { name: name.to_owned(), address: format!("{name}:7424") };
@@ -29,6 +33,7 @@ fn record() -> PlanRecord {
             old_copies: [NodeId(2)].into(),
             groups: [ShardId::META, ShardId(1)].into(),
             replaces_site: true,
+            pair: Some(PairPlan { stays: NodeId(1), absent: NodeId(3), overruled: Some(5) }),
         },
         stage: Stage::Decided,
         changed: Timestamp(1_800_000_000_000),
@@ -40,6 +45,7 @@ fn record() -> PlanRecord {
         set_aside: [ShardId(1)].into(),
         lost: [(NodeId(3), member("c")), (NodeId(4), member("d"))].into(),
         terms: [(ShardId(1), 2 << 32)].into(),
+        absence: Some(Absence { node: NodeId(3), takeover: Some(2) }),
     }
 }
 

@@ -22,14 +22,20 @@ pub enum PeerRejectionCode {
     },
     /// The node was removed from the cluster or replaced.
     Removed,
+    /// The other node of the pair has taken over from this one.
+    TakenOver {
+        /// Number of the takeover; at most 56 bits.
+        takeover: u64,
+    },
 }
 
 /// Number of low bits that hold the reason in the encoded code. The higher bits hold the
-/// generation.
+/// variant's number.
 const REASON_BITS: u32 = 8;
 const STALE_DATA: u64 = 1;
 const REMOVED: u64 = 2;
 const OPENED_STALE_DATA: u64 = 3;
+const TAKEN_OVER: u64 = 4;
 
 impl PeerRejectionCode {
     /// Encodes the code for a frame. New numbers may be added.
@@ -43,6 +49,7 @@ impl PeerRejectionCode {
                 known_generation << REASON_BITS | OPENED_STALE_DATA
             }
             PeerRejectionCode::Removed => REMOVED,
+            PeerRejectionCode::TakenOver { takeover } => takeover << REASON_BITS | TAKEN_OVER,
         }
     }
 
@@ -52,6 +59,7 @@ impl PeerRejectionCode {
             STALE_DATA => PeerRejectionCode::StaleData { known_generation },
             OPENED_STALE_DATA => PeerRejectionCode::OpenedStaleData { known_generation },
             REMOVED => PeerRejectionCode::Removed,
+            TAKEN_OVER => PeerRejectionCode::TakenOver { takeover: number >> REASON_BITS },
             // This may be a code from a newer version. The message still explains the reason.
             _ => PeerRejectionCode::Unspecified,
         }
@@ -99,10 +107,11 @@ mod tests {
             (0x0012_3401, PeerRejectionCode::StaleData { known_generation: 0x1234 }),
             (2, PeerRejectionCode::Removed),
             (0x0012_3403, PeerRejectionCode::OpenedStaleData { known_generation: 0x1234 }),
+            (0x0304, PeerRejectionCode::TakenOver { takeover: 3 }),
         ] {
             assert_eq!(code.to_wire(), number);
             assert_eq!(PeerRejectionCode::from_wire(number), code);
         }
-        assert_eq!(PeerRejectionCode::from_wire(4), PeerRejectionCode::Unspecified);
+        assert_eq!(PeerRejectionCode::from_wire(5), PeerRejectionCode::Unspecified);
     }
 }

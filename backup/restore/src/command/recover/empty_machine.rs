@@ -35,7 +35,7 @@ impl Recover<'_> {
         if self.arguments.dry_run {
             return summary.finish();
         }
-        self.confirm("")?;
+        self.confirm(super::GO_AHEAD)?;
         if damage.is_some() {
             let store = &self.files.store;
             let aside = store.with_extension(format!("damaged-{}", Timestamp::now().0));

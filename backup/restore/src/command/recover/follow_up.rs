@@ -69,7 +69,7 @@ impl Recover<'_> {
                 "This site has gone on without changes that its backup has: it will get the mail \
                  that it lacks, and what was revoked will be revoked again (--dry-run lists both).",
             );
-            self.confirm("")?;
+            self.confirm(super::GO_AHEAD)?;
         }
         for history in &histories {
             summary.merged.push(Merge { server, target, identity, context, dry_run }.run(history)?);
@@ -124,7 +124,7 @@ impl Recover<'_> {
              belongs to another site, it stays as it is, and new backups go beside it.",
         );
         if !self.arguments.dry_run {
-            self.confirm("")?;
+            self.confirm(super::GO_AHEAD)?;
             summary.new_backups = self.context.send(AdminRequest::backup_start_afresh())?;
         }
         Ok(())

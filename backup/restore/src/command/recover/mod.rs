@@ -3,6 +3,7 @@
 mod channel;
 mod empty_machine;
 mod follow_up;
+mod pair;
 mod site_backup;
 mod sources;
 mod summary;
@@ -10,7 +11,7 @@ mod summary;
 use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
-use mailrook_admin_api::AdminRequest;
+use mailrook_admin_api::{AdminRequest, list_shards};
 use mailrook_admin_cli::{CliError, Context, confirm::confirm};
 use mailrook_backup::Identity;
 use mailrook_cluster::Node;
@@ -22,6 +23,8 @@ use tokio::runtime::{Builder, Runtime};
 use self::{channel::Channel, site_backup::SiteBackup, sources::Sources, summary::Summary};
 use super::{PrepareDataDir, backup::refused, cluster::lock_data_dir, read_identity};
 
+const GO_AHEAD: &str = "Go ahead?";
+
 /// Arguments of `mailrook recover`.
 #[derive(Debug, Args)]
 #[command(
@@ -31,9 +34,12 @@ use super::{PrepareDataDir, backup::refused, cluster::lock_data_dir, read_identi
      happened,\nwhat it will do and what would be lost, and then asks. If interrupted, run it again."
 )]
 pub struct RecoverArguments {
-    /// Nodes that are lost for good, and switched off
+    /// Nodes that are lost, and switched off. Only a primary or a standby may return
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', num_args = 1..)]
     lost: Vec<String>,
+    /// Node of a pair that stays the primary, after both have gone on alone
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["lost", "start_afresh"])]
+    keep: Option<String>,
     /// Secret key file of the backup; use - for standard input
     #[arg(long, value_name = "FILE", env = "MAILROOK_BACKUP_KEY", hide_env_values = true)]
     key: Option<PathBuf>,
@@ -110,6 +116,9 @@ impl Recover<'_> {
             Err(channel::OpenError::Damaged(cause)) => return self.restore_here(Some(cause)),
             Err(channel::OpenError::Other(error)) => return Err(error),
         };
+        if let Some(name) = &self.arguments.keep {
+            return self.keep(&channel, name);
+        }
         let mut survey = self.survey(&channel, channel.is_restarting(&self.files))?;
         let backup = SiteBackup::open(self, survey.nodes.get(&survey.local).map(|of| of.cluster))?;
         let mut summary = Summary::new(self);
@@ -130,7 +139,7 @@ impl Recover<'_> {
                 Some(record) => {
                     if summary.announce(&survey, &record.plan, &backup) {
                         self.check_role(&record.plan)?;
-                        self.confirm(&survey.names(record.plan.lost.keys()))?;
+                        self.confirm_plan(&survey, &record.plan)?;
                     }
                     let step = self.decide(&survey, &record.plan, &backup, &mut summary);
                     is_decided = matches!(step, Ok(Ok(())));
@@ -147,7 +156,7 @@ impl Recover<'_> {
                     if self.arguments.dry_run {
                         return summary.finish();
                     } else if is_new {
-                        self.confirm(&survey.names(plan.lost.keys()))?;
+                        self.confirm_plan(&survey, &plan)?;
                     }
                     self.runtime.block_on(survey.prepare(&plan))
                 }
@@ -156,6 +165,7 @@ impl Recover<'_> {
             step.or_else(|error| if error.is_temporary() { Ok(()) } else { Err(to_cli(error)) })?;
             survey = self.survey(&channel, true)?;
         }
+        self.dismiss_unmerged(&survey, &mut summary)?;
         self.follow_up(&channel, survey, &backup, &mut summary)?;
         summary.finish()
     }
@@ -187,10 +197,20 @@ impl Recover<'_> {
                 || backup.own_groups().contains(shard)
                 || can_start_afresh(*shard)
         };
-        let (groups, sourceless): (BTreeSet<ShardId>, _) = groups.into_iter().partition(has_source);
+        let (groups, sourceless): (BTreeSet<ShardId>, BTreeSet<_>) =
+            groups.into_iter().partition(has_source);
         if sourceless.contains(&ShardId::META) {
             return Err(refused(format!(
                 "no node that answers has an intact account directory. {} Nothing was changed",
+                backup.advice()
+            )));
+        }
+        // The other node would return only to give up the last replica of these.
+        if survey.pair().is_some() && !groups.is_empty() && !sourceless.is_empty() {
+            return Err(refused(format!(
+                "the standby cannot take over, because it has no complete copy of {}. {} Nothing \
+                 was changed",
+                list_shards(&Vec::from_iter(sourceless)),
                 backup.advice()
             )));
         }
@@ -245,12 +265,16 @@ impl Recover<'_> {
         }
     }
 
-    fn confirm(&self, lost: &str) -> Result<(), CliError> {
-        match (self.arguments.yes, lost) {
-            (true, _) => Ok(()),
-            (false, "") => confirm("Go ahead?"),
-            (false, lost) => confirm(&format!("Have you switched off {lost} for good?")),
+    fn confirm_plan(&self, survey: &Survey<'_>, plan: &Plan) -> Result<(), CliError> {
+        match survey.names(plan.lost.keys()).as_str() {
+            "" => self.confirm(GO_AHEAD),
+            lost if plan.pair.is_some() => self.confirm(&format!("Have you switched off {lost}?")),
+            lost => self.confirm(&format!("Have you switched off {lost} for good?")),
         }
+    }
+
+    fn confirm(&self, question: &str) -> Result<(), CliError> {
+        if self.arguments.yes { Ok(()) } else { confirm(question) }
     }
 }
 

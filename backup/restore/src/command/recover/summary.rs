@@ -8,7 +8,7 @@ use mailrook_recovery::{Plan, Survey};
 use mailrook_types::{ShardId, Timestamp};
 use serde_json::json;
 
-use super::{Recover, site_backup::SiteBackup};
+use super::{Recover, pair::describe_pair, site_backup::SiteBackup};
 use crate::{
     cluster_import::HeldJob,
     command::{backup::refused, cluster::held_text},
@@ -88,9 +88,13 @@ impl<'a> Summary<'a> {
             self.say("Its accounts and settings replace those of this site. All nodes restart.");
             return true;
         }
-        if !plan.lost.is_empty() {
-            let lost = survey.names(plan.lost.keys());
+        if plan.removed().next().is_some() {
+            let lost = survey.names(plan.removed());
             self.say(&format!("Lost, and to be removed from the cluster: {lost}."));
+        }
+        let pair = plan.pair.filter(|pair| plan.lost.contains_key(&pair.absent));
+        if let Some(pair) = pair {
+            self.say(&describe_pair(survey, plan, pair));
         }
         if !plan.old_copies.is_empty() {
             let old = survey.names(&plan.old_copies);
@@ -98,9 +102,11 @@ impl<'a> Summary<'a> {
                 "Reverted to an earlier state, and to be brought up to date: {old}."
             ));
         }
-        if !plan.groups.is_empty() {
+        let is_plain =
+            pair.is_some() && backup.own().is_none() && !self.command.arguments.start_afresh;
+        if !plan.groups.is_empty() && !is_plain {
             self.announce_groups(survey, plan, backup);
-        } else if self.unavailable.is_empty() {
+        } else if self.unavailable.is_empty() && pair.is_none() {
             self.say("The other nodes have all mail, so nothing will be lost.");
         }
         if !self.unavailable.is_empty() {
@@ -174,7 +180,8 @@ impl<'a> Summary<'a> {
         self.held.truncate(HELD_SHOWN);
         text += &(held_text(&self.held, count, self.has_hold_reasons) + &self.losses.text());
         text.extend(self.new_backups.iter().map(|to| format!("Backups now go to {to}.\n")));
-        let has_removed = !dry_run && self.plan.as_ref().is_some_and(|of| !of.lost.is_empty());
+        let has_removed =
+            !dry_run && self.plan.as_ref().is_some_and(|of| of.removed().next().is_some());
         if has_removed && self.command.config.cluster.secret_file.is_some() {
             text += "The cluster secret stays valid, so that new machines can join. If a lost one may \
                      be in other hands, run `mailrook cluster rotate-ca`.\n";

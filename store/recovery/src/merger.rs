@@ -1,0 +1,58 @@
+//! Interface to the merge of a returned node's mail and revocations into the running cluster.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use mailrook_cluster::ImportPosition;
+use mailrook_kv::ReadView;
+use mailrook_types::ShardId;
+
+/// Merges the history that this node has given up.
+pub trait HistoryMerger: Send + Sync + 'static {
+    /// Adds to the cluster what the tables have gained since the fork. The call blocks, and is
+    /// repeated after an error or a crash, even one that follows its success. It must return once the
+    /// server stops answering, because the open tables keep the data directory locked.
+    ///
+    /// # Errors
+    /// Returns the cause, for `status`. Damage is no error: it belongs in the outcome.
+    fn merge(&self, tables: &ReturnedTables<'_>) -> Result<MergeOutcome, String>;
+}
+
+/// The history that this node has given up.
+pub struct ReturnedTables<'a> {
+    /// Its groups, without those whose tables do not open. That may be the meta group.
+    pub groups: BTreeMap<ShardId, ReturnedGroup<'a>>,
+    /// Existing private directory for the merge's progress. It is deleted after the merge.
+    pub work_dir: &'a Path,
+}
+
+/// One group of that history.
+#[derive(Clone, Copy)]
+pub struct ReturnedGroup<'a> {
+    /// Last state that both histories share: all of the meta group, and at least the
+    /// [outline](mailrook_mailbox::read_outline) of a shard. `None` for a shard that was created
+    /// later, or if the record of the fork is lost.
+    pub fork: Option<ReturnedState<'a>>,
+    /// State after the whole log, with bodies.
+    pub end: ReturnedState<'a>,
+}
+
+/// State of a group at one entry of its log.
+#[derive(Clone, Copy)]
+pub struct ReturnedState<'a> {
+    /// Its records.
+    pub view: &'a dyn ReadView,
+    /// The entry, and the log time.
+    pub position: ImportPosition,
+}
+
+/// Result of a merge that has done all that it can.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MergeOutcome {
+    /// One line for each thing that was not merged. `status` shows them until they are dismissed.
+    pub left: Vec<String>,
+    /// Groups with unreadable records. Their tables are quarantined instead of reused.
+    pub damaged: BTreeSet<ShardId>,
+}

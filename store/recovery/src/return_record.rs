@@ -1,0 +1,97 @@
+//! A node's progress in its return after a takeover, and the step that needs a closed store.
+
+use std::{fs, io, path::PathBuf};
+
+use mailrook_cluster::{NodeOpenError, QuorumRecovery};
+use mailrook_store_client::state_machine_factory;
+use mailrook_types::{NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    RecoveryError, RecoveryFiles,
+    files::{at, write},
+};
+
+/// Progress of a return.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ReturnStage {
+    /// The node gives up its replicas at its next start. With a damaged log, it stays at this stage,
+    /// and the repair of the node quarantines them.
+    Yielded,
+    /// The node has no replicas, and their tables await the merge.
+    Unmerged,
+    /// The merge ended at this time.
+    Merged(Timestamp),
+}
+
+/// Latest return of a node. It is kept for good, because every hello names the takeover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReturnRecord {
+    /// Node that has stored it. A file that another identity has left behind is ignored.
+    pub node: NodeId,
+    /// Number of the takeover.
+    pub takeover: u64,
+    pub stage: ReturnStage,
+    /// Lines on what this merge or an earlier one has left, until the operator dismisses them.
+    pub left: Vec<String>,
+}
+
+mailrook_kv::wire_format!(ReturnRecord, "record of a return");
+
+impl ReturnRecord {
+    pub(crate) fn is_merged(&self) -> bool {
+        matches!(self.stage, ReturnStage::Merged(_))
+    }
+}
+
+impl RecoveryFiles {
+    pub(crate) fn load_return(&self) -> Result<Option<ReturnRecord>, RecoveryError> {
+        self.read_own(&self.return_path(), ReturnRecord::decode, |record| record.node)
+    }
+
+    pub(crate) fn save_return(&self, record: &ReturnRecord) -> Result<(), RecoveryError> {
+        write(&self.return_path(), &record.encode())
+    }
+
+    /// Gives up the node's replicas and its plan, which both belong to the abandoned history.
+    pub(crate) fn give_up_history(
+        &self,
+        record: ReturnRecord,
+        opened: Result<QuorumRecovery, NodeOpenError>,
+    ) -> Result<(), RecoveryError> {
+        let plan = self.plan_path();
+        if let Err(error) = fs::remove_file(&plan)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(at(&plan)(error));
+        }
+        let mut store = match opened {
+            Err(NodeOpenError::Damaged { .. }) => return self.save_return(&record),
+            opened => opened.map_err(RecoveryError::failed)?,
+        };
+        let given_up = store.give_up_replicas(&state_machine_factory());
+        store.close();
+        given_up.map_err(RecoveryError::failed)?;
+        self.save_return(&ReturnRecord { stage: ReturnStage::Unmerged, ..record })
+    }
+
+    fn return_path(&self) -> PathBuf {
+        self.recovery.join("return")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn return_encoding_is_stable() {
+        let encode = |stage| {
+            let left = vec!["a".to_owned()];
+            hex::encode(ReturnRecord { node: NodeId(1), takeover: 3, stage, left }.encode())
+        };
+        let stages =
+            [ReturnStage::Yielded, ReturnStage::Unmerged, ReturnStage::Merged(Timestamp(2))];
+        assert_eq!(stages.map(encode), ["00010300010161", "00010301010161", "0001030204010161"]);
+    }
+}

@@ -1,0 +1,190 @@
+//! The return of a node that was taken over from: it yields, restarts without replicas, and has its
+//! former tables merged. Only then does it take replicas again.
+
+use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
+
+use mailrook_cluster::{FormerTables, ImportPosition, Node};
+use mailrook_kv::{KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView};
+use mailrook_mailbox::{ShardCommand, skip_count};
+use mailrook_pacing::Backoff;
+use mailrook_recovery_state::FormerPrimary;
+use mailrook_store_client::{ShardClient, StoreClient};
+use mailrook_types::{ShardId, Timestamp};
+use tokio::time::sleep;
+
+use crate::{
+    HistoryMerger, MergeOutcome, RecoveryAgent, RecoveryError, ReturnedGroup, ReturnedState,
+    ReturnedTables,
+    agent::blocking,
+    fork::ForkRecord,
+    return_record::{ReturnRecord, ReturnStage},
+};
+
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// Time after a merge until the tables that no replica has taken are deleted.
+const REUSED_WITHIN: Duration = Duration::from_secs(3 * 86_400);
+
+/// Maximum number of stored lines on what a merge has left.
+const LINES_MAX: usize = 1000;
+
+const LOG_DAMAGED: &str = "all changes since the takeover, because the Raft log was damaged; the \
+    tables are in the quarantine";
+
+impl RecoveryAgent {
+    /// Durably gives up this node's history for that of a takeover, and restarts. The call blocks.
+    pub(crate) fn yield_to(&self, takeover: u64) -> Result<(), RecoveryError> {
+        let mut returned = self.returned.lock();
+        let access = self.access()?;
+        if let Ok(node) = access.node() {
+            node.fence("the other node has taken over");
+        }
+        let left = returned.as_ref().map(|record| record.left.clone()).unwrap_or_default();
+        let record =
+            ReturnRecord { node: access.identity.1, takeover, stage: ReturnStage::Yielded, left };
+        self.files().save_return(&record)?;
+        *returned = Some(record);
+        tracing::warn!("restarting to return as the standby, and to merge this node's changes");
+        self.restart_now();
+        Ok(())
+    }
+
+    /// Changes the record of the return, unless the node has yielded again since `takeover`.
+    pub(crate) fn update_return(
+        &self,
+        takeover: u64,
+        change: impl FnOnce(&mut ReturnRecord),
+    ) -> Result<(), RecoveryError> {
+        let mut returned = self.returned.lock();
+        let known = returned.clone().filter(|record| record.takeover == takeover);
+        let mut record = known.ok_or(RecoveryError::Conflict)?;
+        change(&mut record);
+        self.files().save_return(&record)?;
+        *returned = Some(record);
+        Ok(())
+    }
+
+    /// Completes the return that was under way at this start.
+    pub(crate) async fn finish_return(
+        &self,
+        client: &StoreClient,
+        merger: &Arc<dyn HistoryMerger>,
+    ) {
+        // Without access, the node has just yielded, and its replicas are still in place.
+        let takeover = self.returned.lock().as_ref().map(|record| record.takeover);
+        let Some(takeover) = takeover.filter(|_| self.access().is_ok()) else { return };
+        let mut retry = RETRY;
+        while let Err(error) = self.try_return(takeover, client, merger).await {
+            tracing::warn!(%error, "cannot merge this node's former history yet; will retry");
+            *self.merge_error.lock() = Some(error.to_string());
+            sleep(retry.next_delay()).await;
+        }
+    }
+
+    async fn try_return(
+        &self,
+        takeover: u64,
+        client: &StoreClient,
+        merger: &Arc<dyn HistoryMerger>,
+    ) -> Result<(), RecoveryError> {
+        let known = self.returned.lock().clone().filter(|record| record.takeover == takeover);
+        let Some(record) = known else { return Ok(()) };
+        let mut merged_at = Timestamp::now();
+        if let ReturnStage::Merged(time) = record.stage {
+            merged_at = time;
+        } else {
+            let mut left = self.merge(client, Arc::clone(merger)).await?;
+            left.extend((record.stage == ReturnStage::Yielded).then(|| LOG_DAMAGED.to_owned()));
+            left.iter().for_each(|line| tracing::warn!("not merged: {line}"));
+            self.update_return(takeover, |record| {
+                record.stage = ReturnStage::Merged(merged_at);
+                record.left.extend(left);
+                record.left.truncate(LINES_MAX);
+            })?;
+            tracing::warn!("this node's former history is merged, and it now catches up");
+        }
+        drop(fs::remove_dir_all(self.files().merge_folder()));
+        let node = self.access()?.node()?;
+        blocking(move || node.release_former_tables().map_err(RecoveryError::failed)).await?;
+        FormerPrimary::forget(client, record.node).await.map_err(RecoveryError::failed)?;
+        *self.merge_error.lock() = None;
+        sleep(REUSED_WITHIN.saturating_sub(Timestamp::now().distance(merged_at))).await;
+        let node = self.access()?.node()?;
+        blocking(move || node.delete_merged_tables().map_err(RecoveryError::failed)).await
+    }
+
+    /// Runs the merger, and returns the lines on what is left.
+    async fn merge(
+        &self,
+        client: &StoreClient,
+        merger: Arc<dyn HistoryMerger>,
+    ) -> Result<Vec<String>, RecoveryError> {
+        let access = self.access()?;
+        let stores = Vec::from_iter(access.peers.iter().flat_map(|(all, _)| all.store_members()));
+        let node = access.node()?;
+        let tables = blocking(move || node.open_former_tables().map_err(RecoveryError::failed));
+        let (tables, mut forks, mut skips) = (tables.await?, BTreeMap::new(), Vec::new());
+        for shard in Vec::from_iter(tables.keys().copied()) {
+            let Some(fork) = self.fetch_fork(&stores, shard).await? else { continue };
+            let opened = tables[&shard].opened.as_ref().filter(|_| shard != ShardId::META);
+            let reached = opened.and_then(|(store, _)| skip_count(&**store as &dyn ReadView).ok());
+            skips.extend(
+                reached.filter(|count| *count > fork.skips).map(|of| (shard, of - fork.skips)),
+            );
+            forks.insert(shard, fork);
+        }
+        let (node, work_dir) = (access.node()?, self.files().merge_folder());
+        let left = blocking(move || {
+            fs::create_dir_all(&work_dir).map_err(RecoveryError::failed)?;
+            let mut outcome = run_merger(&*merger, &tables, forks, &work_dir)?;
+            let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
+            outcome.damaged.extend(known.map(|(shard, _)| *shard));
+            quarantine_damaged(&node, outcome)
+        });
+        let left = left.await?;
+        // The former history may have skipped too, and a later takeover must not land on its UIDs.
+        for (shard, skipped) in skips {
+            for _ in 0..=skipped {
+                let skip = client.shard_command(shard, ShardCommand::SkipNumbers);
+                skip.await.map_err(RecoveryError::failed)?;
+            }
+        }
+        Ok(left)
+    }
+}
+
+fn run_merger(
+    merger: &dyn HistoryMerger,
+    tables: &BTreeMap<ShardId, FormerTables>,
+    forks: BTreeMap<ShardId, ForkRecord>,
+    work_dir: &Path,
+) -> Result<MergeOutcome, RecoveryError> {
+    let load = |(shard, fork): (ShardId, ForkRecord)| {
+        let (store, mut batch) = (MemoryStore::new(), KvWriteBatch::default());
+        fork.records.into_iter().for_each(|(key, value)| batch.put(KeySpace::Index, key, value));
+        store.write(batch).map(|()| (shard, (store.snapshot(), fork.position)))
+    };
+    let forks: Result<BTreeMap<ShardId, (_, ImportPosition)>, KvError> =
+        forks.into_iter().map(load).collect();
+    let (forks, mut groups) = (forks.map_err(RecoveryError::failed)?, BTreeMap::new());
+    for (shard, tables) in tables {
+        let Some((store, position)) = &tables.opened else { continue };
+        let end = ReturnedState { view: &**store as &dyn ReadView, position: *position };
+        let fork =
+            forks.get(shard).map(|(view, position)| ReturnedState { view, position: *position });
+        // Tables that end before the fork have nothing that the cluster lacks.
+        let fork = fork.map(|fork| if fork.position.index > position.index { end } else { fork });
+        groups.insert(*shard, ReturnedGroup { fork, end });
+    }
+    merger.merge(&ReturnedTables { groups, work_dir }).map_err(RecoveryError::Failed)
+}
+
+fn quarantine_damaged(node: &Node, outcome: MergeOutcome) -> Result<Vec<String>, RecoveryError> {
+    let mut left = Vec::new();
+    for shard in outcome.damaged {
+        node.mark_former_tables_damaged(shard).map_err(RecoveryError::failed)?;
+        left.push(format!("the damaged part of group {shard}, whose tables are in the quarantine"));
+    }
+    left.extend(outcome.left);
+    Ok(left)
+}
