@@ -67,7 +67,8 @@ fn inboxes(view: &dyn ReadView, accounts: &[AccountId]) -> BTreeMap<AccountId, I
     accounts.iter().filter_map(|account| Some((*account, inbox(view, *account)?))).collect()
 }
 
-fn inbox(view: &dyn ReadView, account: AccountId) -> Option<Inbox> {
+/// Reads an account's inbox, if these tables have it.
+pub fn inbox(view: &dyn ReadView, account: AccountId) -> Option<Inbox> {
     let call = shard_query::mailboxes(account);
     let list = call.decoder.decode(execute_query(view, 0, &call.request).unwrap()).ok()??;
     let inbox = list.mailboxes.iter().find(|known| known.name == MailboxName::inbox())?;

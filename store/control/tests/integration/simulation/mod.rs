@@ -20,6 +20,7 @@ mod holdings;
 mod host;
 mod invariants;
 mod ledger;
+mod merger;
 mod network;
 mod partial_partitions;
 mod planted_bugs;
@@ -118,6 +119,11 @@ fn recoveries_neither_mix_nor_delete_histories() {
 #[test]
 fn standby_has_all_that_was_acknowledged_or_read() {
     try_seeds(1, |seed| run_pair(sound(seed)));
+}
+
+#[test]
+fn failovers_and_returns_lose_no_mail_and_reuse_no_uid() {
+    try_seeds(run::FAILOVER_KINDS, run::run_failover);
 }
 
 #[test]
