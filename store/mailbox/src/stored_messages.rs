@@ -19,7 +19,7 @@ use crate::{
 pub struct MessageCounters {
     /// Lower bound of the IDs of future messages.
     pub next_id: u64,
-    /// Number of messages. Each copy counts.
+    /// Number of messages, including kept mail. Each copy counts.
     pub copies: u64,
 }
 
@@ -46,8 +46,8 @@ pub fn counters(
     };
     let record = AccountRecord::decode(&stored)?;
     let is_served = record.status == AccountStatus::Live && !record.is_moved_or_moving();
-    Ok(is_served
-        .then_some(MessageCounters { next_id: record.next_message, copies: record.messages }))
+    let copies = record.messages + record.kept.messages;
+    Ok(is_served.then_some(MessageCounters { next_id: record.next_message, copies }))
 }
 
 /// Visits the ID and the body hash of each message from `first` on, ascending.

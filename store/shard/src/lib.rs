@@ -98,7 +98,7 @@ pub use reply::{
     StoreFlagsResult,
 };
 pub use retention::{
-    FormerFolder, KEPT_MAILBOX_ID, KeptKind, KeptMessage, Retention, RetentionAnswer,
+    BodyMatches, FormerFolder, KEPT_MAILBOX_ID, KeptKind, KeptMessage, Retention, RetentionAnswer,
     RetentionOperation, RetentionQuery, RetentionState,
 };
 pub use shared_table::{

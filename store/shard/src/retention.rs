@@ -43,7 +43,9 @@ pub struct RetentionState {
 /// Operation on an account's kept mail.
 ///
 /// Messages are named by ID, because their UIDs in [`KEPT_MAILBOX_ID`] differ in a replay of one
-/// account. A list has at most [`KEPT_MESSAGES_MAX`](crate::limits::KEPT_MESSAGES_MAX) items.
+/// account. Callers name only messages that a query has listed: a replay would also find one that
+/// still awaited its purge. A list has at most
+/// [`KEPT_MESSAGES_MAX`](crate::limits::KEPT_MESSAGES_MAX) items.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetentionOperation {
     /// Sets the retention, unless it was set again after the caller read it.
@@ -85,6 +87,15 @@ pub enum RetentionQuery {
         /// Last hash of the previous page.
         after: Option<BlobHash>,
     },
+    /// UIDs in [`KEPT_MAILBOX_ID`] of those of the messages that are kept.
+    Uids(Vec<MessageId>),
+    /// Next page of the messages that have one of these bodies. It may include expunged ones.
+    WithBodies {
+        /// Hashes of the bodies.
+        bodies: Vec<BlobHash>,
+        /// First message to examine.
+        first: MessageId,
+    },
 }
 
 /// Answer to a [`RetentionQuery`].
@@ -96,6 +107,19 @@ pub enum RetentionAnswer {
     Messages(Vec<KeptMessage>),
     /// Bodies that were marked as removed; empty after the last page.
     Removed(Vec<BlobHash>),
+    /// UIDs of kept messages.
+    Uids(UidSet),
+    /// Messages with one of the bodies.
+    WithBodies(BodyMatches),
+}
+
+/// Page of the messages that have given bodies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BodyMatches {
+    /// Each message, with its body.
+    pub found: Vec<(MessageId, BlobHash)>,
+    /// First message of the next page.
+    pub next: Option<MessageId>,
 }
 
 /// Kept message.

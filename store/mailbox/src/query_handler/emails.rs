@@ -196,7 +196,7 @@ pub(super) fn unindexed(
     Ok(found)
 }
 
-fn for_each_message(
+pub(super) fn for_each_message(
     view: &dyn ReadView,
     account: AccountId,
     first: u64,

@@ -1,13 +1,16 @@
 //! Queries about kept mail.
 
-use std::ops::ControlFlow;
+use std::{collections::BTreeSet, ops::ControlFlow};
 
 use mailrook_kv::{AnswerBudget, KvError, ReadView, prefix_end};
-use mailrook_types::{AccountId, BlobHash, Flags, MessageId, Timestamp, Uid, UidSet};
+use mailrook_types::{AccountId, BlobHash, MessageId, Timestamp, Uid, UidSet};
 
-use super::messages::{for_each_message, keyword_bytes};
+use super::{
+    emails,
+    messages::{for_each_message, keyword_bytes},
+};
 use crate::{
-    KEPT_MAILBOX_ID, KeptMessage, RetentionAnswer, RetentionQuery, RetentionState,
+    BodyMatches, KEPT_MAILBOX_ID, KeptMessage, RetentionAnswer, RetentionQuery, RetentionState,
     field_reader::Damage,
     kept::{self, StoredKeptMessage},
     key::{self, account_table},
@@ -19,6 +22,9 @@ use crate::{
 
 /// Upper bound of the encoded size of an access list entry.
 const ACL_ENTRY_BYTES: usize = 16;
+
+/// Number of message records that one search for bodies examines. All of them fit in its response.
+const EXAMINED_MESSAGES_MAX: usize = 50_000;
 
 pub(super) fn answer(
     view: &dyn ReadView,
@@ -45,7 +51,42 @@ pub(super) fn answer(
             let hashes = keys.iter().filter_map(|key| key.last_chunk().copied().map(BlobHash));
             RetentionAnswer::Removed(hashes.collect())
         }
+        RetentionQuery::Uids(messages) => {
+            let mut uids = UidSet::new();
+            for message in messages {
+                let stored = StoredKeptMessage::find(view, account, message.0)?;
+                if let Some(uid) = stored.and_then(|stored| Uid::new(stored.uid)) {
+                    uids.insert(uid);
+                }
+            }
+            RetentionAnswer::Uids(uids)
+        }
+        RetentionQuery::WithBodies { bodies, first } => {
+            RetentionAnswer::WithBodies(with_bodies(view, account, bodies, *first)?)
+        }
     })
+}
+
+fn with_bodies(
+    view: &dyn ReadView,
+    account: AccountId,
+    bodies: &[BlobHash],
+    first: MessageId,
+) -> Result<BodyMatches, KvError> {
+    let (bodies, mut page, mut examined) = (BTreeSet::from_iter(bodies), BodyMatches::default(), 0);
+    emails::for_each_message(view, account, first.0, |message, record| {
+        if examined == EXAMINED_MESSAGES_MAX {
+            page.next = Some(MessageId(message));
+            return Ok(ControlFlow::Break(()));
+        }
+        examined += 1;
+        let mut copies = record.email.iter().flat_map(|email| &email.copies);
+        if bodies.contains(&record.hash) && copies.all(|(of, _)| *of != KEPT_MAILBOX_ID) {
+            page.found.push((MessageId(message), record.hash));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(page)
 }
 
 fn messages(
@@ -62,8 +103,8 @@ fn messages(
             stored.ok_or(Damage("a kept message has no removal record"))?;
         let hash = message.record.hash;
         let kind = kept::kind(view, (account, record), &removal, &hash)?;
-        let (folder, flags) =
-            (removal.folder, Flags { system: entry.system, keywords: removal.keywords });
+        let folder = removal.folder.ok_or(Damage("a kept message has no folder"))?;
+        let flags = removal.last.flags;
         let folder_bytes = folder.name.as_str().len() + ACL_ENTRY_BYTES * folder.acl.len();
         if !budget.try_reserve(size_of::<BlobHash>() + folder_bytes + keyword_bytes(&flags)) {
             return Ok(ControlFlow::Break(()));

@@ -4,7 +4,7 @@
 use mailrook_types::{AccountId, BlobHash, MailboxId, MessageId, UidSet, calls};
 
 use crate::{
-    AccountOperation, AccountOperationReply, KeptMessage, Retention, RetentionAnswer,
+    AccountOperation, AccountOperationReply, BodyMatches, KeptMessage, Retention, RetentionAnswer,
     RetentionOperation, RetentionQuery, RetentionState, ShardAnswer, ShardQuery,
 };
 
@@ -57,6 +57,24 @@ calls! {
     pub fn removed(account: AccountId, after: Option<BlobHash>) -> Option<Vec<BlobHash>> {
         ShardQuery::Retention { account, query: RetentionQuery::Removed { after } };
         ShardAnswer::Retention(RetentionAnswer::Removed(page)) => Some(page),
+        ShardAnswer::NoSuchAccount => None,
+    }
+
+    /// Finds the UIDs of those of the messages that are kept.
+    pub fn uids(account: AccountId, messages: Vec<MessageId>) -> Option<UidSet> {
+        ShardQuery::Retention { account, query: RetentionQuery::Uids(messages) };
+        ShardAnswer::Retention(RetentionAnswer::Uids(uids)) => Some(uids),
+        ShardAnswer::NoSuchAccount => None,
+    }
+
+    /// Reads a page of the messages that have one of these bodies.
+    pub fn with_bodies(
+        account: AccountId,
+        bodies: Vec<BlobHash>,
+        first: MessageId,
+    ) -> Option<BodyMatches> {
+        ShardQuery::Retention { account, query: RetentionQuery::WithBodies { bodies, first } };
+        ShardAnswer::Retention(RetentionAnswer::WithBodies(page)) => Some(page),
         ShardAnswer::NoSuchAccount => None,
     }
 }
