@@ -14,6 +14,7 @@ mod front_ends;
 mod hostile;
 mod in_doubt;
 mod junk;
+mod kept_mail;
 mod listings;
 mod mailboxes;
 mod memory;

@@ -5,6 +5,8 @@
 //!
 //! *Architecture Invariant:* this crate deletes no mail.
 
+pub mod expiry_clock;
+
 use std::time::Duration;
 
 use futures::future::{try_join, try_join_all};

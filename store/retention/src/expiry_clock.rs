@@ -6,11 +6,9 @@
 use std::time::Duration;
 
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
-use mailrook_store_api::SharedTables;
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{Timestamp, millis};
 use serde::{Deserialize, Serialize};
-
-use crate::request_handler::AdminError;
 
 const KEY: &[u8] = b"expiry-clock";
 const CLOCK: Table<ExpiryClock> = Table::new(QUOTA_SWEEP, Codec::JSON);
@@ -24,7 +22,7 @@ const GAPS_MAX: usize = 256;
 
 /// Last recorded time, and the periods that do not count towards a message's age.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ExpiryClock {
+pub struct ExpiryClock {
     seen: Timestamp,
     /// Start and end of each period of downtime or clock jump, in ascending order.
     gaps: Vec<(Timestamp, Timestamp)>,
@@ -32,10 +30,10 @@ pub(super) struct ExpiryClock {
 
 impl ExpiryClock {
     /// Reads the clock, and advances it to `now`.
-    pub(super) async fn advance(
+    pub async fn advance(
         tables: &dyn SharedTables,
         now: Timestamp,
-    ) -> Result<ExpiryClock, AdminError> {
+    ) -> Result<ExpiryClock, StoreError> {
         let mut clock = match CLOCK.get(tables, KEY).await? {
             Some(clock) if now.distance(clock.seen) < RECORD_INTERVAL => return Ok(clock),
             Some(clock) => clock,
@@ -46,22 +44,33 @@ impl ExpiryClock {
         Ok(clock)
     }
 
+    /// Reads the clock as it would be at `now`, without recording that time.
+    pub async fn read(
+        tables: &dyn SharedTables,
+        now: Timestamp,
+    ) -> Result<ExpiryClock, StoreError> {
+        let stored = CLOCK.get(tables, KEY).await?;
+        let mut clock = stored.unwrap_or(ExpiryClock { seen: now, gaps: Vec::new() });
+        clock.observe(now);
+        Ok(clock)
+    }
+
     /// Deletes the clock while no autoexpunge is configured, so that this period does not become a
     /// gap.
-    pub(super) async fn stop(tables: &dyn SharedTables) -> Result<(), AdminError> {
+    pub async fn stop(tables: &dyn SharedTables) -> Result<(), StoreError> {
         match CLOCK.get(tables, KEY).await? {
-            Some(_) => Ok(CLOCK.delete(KEY).apply(tables).await?),
+            Some(_) => CLOCK.delete(KEY).apply(tables).await,
             None => Ok(()),
         }
     }
 
     /// Last recorded time.
-    pub(super) fn now(&self) -> Timestamp {
+    pub fn now(&self) -> Timestamp {
         self.seen
     }
 
     /// Returns the time before which a message must have been saved to have reached `age`.
-    pub(super) fn cutoff(&self, age: Duration) -> Timestamp {
+    pub fn cutoff(&self, age: Duration) -> Timestamp {
         // This covers a jump before the first record.
         let age = age.saturating_add(Timestamp::unconfirmed_jump());
         let mut cutoff = self.seen.0.saturating_sub(millis(age));

@@ -1,0 +1,192 @@
+//! Restore of one page of kept mail.
+//!
+//! The store moves the messages without a delivery or a change of flags, so no Sieve script runs and
+//! no spam filter learns from it. A message that is skipped stays kept.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    iter,
+};
+
+use mailrook_sharing::MailboxRecreation;
+use mailrook_store_api::{
+    MailstoreCalls, OperationTracker, StoreError,
+    shard::{
+        CommandRefusal, KeptMessage, MailboxRef, NewMailbox, QuotaUsage, account_operation,
+        limits::KEPT_MESSAGES_MAX, retention_call,
+    },
+};
+use mailrook_types::{BlobHash, MailboxId, MailboxName, MessageId, SystemFlags};
+
+use crate::{KeptMail, Page, Selection, listing::Order};
+
+/// Numbers of the selected messages of one folder, by outcome.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoreCounts {
+    /// Messages that were restored or, in a dry run, would be.
+    pub restored: u64,
+    /// Messages that the account still has.
+    pub present: u64,
+    /// Messages that a reader of the folder could not read when they were deleted.
+    pub withheld: u64,
+    /// Messages that do not fit in the quota.
+    pub over_quota: u64,
+    /// Messages that the store has refused for another reason.
+    pub failed: u64,
+    /// That reason.
+    pub failure: Option<String>,
+}
+
+/// Bodies that need no restore: into any folder, or into the named one.
+type PresentBodies = HashSet<(BlobHash, Option<MailboxName>)>;
+
+impl KeptMail<'_> {
+    /// Restores the selected messages of one page. Repeating a call creates no duplicates.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    pub async fn restore(
+        &self,
+        selection: &Selection,
+        cursor: Option<MessageId>,
+        dry_run: bool,
+    ) -> Result<Page<BTreeMap<MailboxName, RestoreCounts>>, StoreError> {
+        let page = self.page(selection, cursor, Order::OldestFirst, usize::MAX).await?;
+        let bodies = Vec::from_iter(page.items.iter().map(|(_, kept)| kept.hash));
+        let mut present = self.present_bodies(bodies).await?;
+        let mut usage = self.services.mailstore.quota(self.owner.id).await?.unwrap_or_default();
+        let mut by_folder: BTreeMap<MailboxName, Vec<KeptMessage>> = BTreeMap::new();
+        for (folder, kept) in page.items {
+            by_folder.entry(folder).or_default().push(kept);
+        }
+        let mut items = BTreeMap::new();
+        for (folder, mut messages) in by_folder {
+            let readers = match self.destinations.ids.get(&folder) {
+                Some(mailbox) => self.readers(*mailbox).await?,
+                None => Vec::new(),
+            };
+            messages.sort_by_key(|kept| kept.message);
+            let (mut counts, mut missing) = (RestoreCounts::default(), Vec::new());
+            for kept in messages {
+                let here = (kept.hash, Some(folder.clone()));
+                if present.contains(&(kept.hash, None)) || present.contains(&here) {
+                    counts.present += 1;
+                } else if !readers.iter().all(|reader| reader.could_read(&kept.folder.acl)) {
+                    counts.withheld += 1;
+                } else if !charge(&mut usage, kept.size) {
+                    counts.over_quota += 1;
+                } else {
+                    present.insert(here);
+                    missing.push(kept.message);
+                }
+            }
+            if dry_run {
+                counts.restored = missing.len() as u64;
+            } else if !missing.is_empty() {
+                self.move_to(&folder, &missing, &mut counts).await?;
+            }
+            items.insert(folder, counts);
+        }
+        Ok(Page { items, next: page.next })
+    }
+
+    /// Finds the bodies that the account has. A copy in the trash counts only for its own folder, and
+    /// one that is marked as deleted not at all.
+    async fn present_bodies(&self, bodies: Vec<BlobHash>) -> Result<PresentBodies, StoreError> {
+        let (store, account) = (self.services.mailstore, self.owner.id);
+        let mut present = PresentBodies::new();
+        let mut next = (!bodies.is_empty()).then_some(MessageId(0));
+        while let Some(first) = next {
+            let call = retention_call::with_bodies(account, bodies.clone(), first);
+            let page = store.read_account(account, call).await?.unwrap_or_default();
+            next = page.next;
+            let hashes: HashMap<MessageId, BlobHash> = page.found.into_iter().collect();
+            let emails = store.emails(account, hashes.keys().copied().collect(), false);
+            for email in emails.await?.unwrap_or_default() {
+                let live = email.locations.iter();
+                for copy in live.filter(|of| !of.flags.system.contains(SystemFlags::DELETED)) {
+                    let name = self.destinations.names.get(&copy.mailbox);
+                    let only_for = name.filter(|name| self.destinations.is_in_trash(name)).cloned();
+                    present.extend(hashes.get(&email.message).map(|hash| (*hash, only_for)));
+                }
+            }
+        }
+        Ok(present)
+    }
+
+    async fn move_to(
+        &self,
+        folder: &MailboxName,
+        messages: &[MessageId],
+        counts: &mut RestoreCounts,
+    ) -> Result<(), StoreError> {
+        let store = self.services.mailstore;
+        let mut sequence = store.open_operation_sequence().await?;
+        let mailbox = self.find_or_create(&mut sequence, folder).await?;
+        for chunk in messages.chunks(KEPT_MESSAGES_MAX) {
+            let moved = match mailbox.clone() {
+                Ok(to) => {
+                    let call = retention_call::restore(chunk.to_vec(), to);
+                    store.write_account(&mut sequence, self.owner.id, call).await?
+                }
+                Err(refusal) => Err(refusal),
+            };
+            match moved {
+                Ok(restored) => counts.restored += restored,
+                // Mail has arrived since the quota was read.
+                Err(CommandRefusal::OverQuota) => counts.over_quota += chunk.len() as u64,
+                Err(refusal) => {
+                    counts.failed += chunk.len() as u64;
+                    counts.failure = Some(refusal.to_string());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn find_or_create(
+        &self,
+        sequence: &mut OperationTracker,
+        name: &MailboxName,
+    ) -> Result<Result<MailboxId, CommandRefusal>, StoreError> {
+        let (store, account, ids) =
+            (self.services.mailstore, self.owner.id, &self.destinations.ids);
+        if let Some(id) = ids.get(name) {
+            return Ok(Ok(*id));
+        }
+        // Subscriptions come first, because a repeated restore leaves an existing mailbox alone.
+        let levels = iter::successors(Some(name.clone()), MailboxName::parent);
+        for missing in Vec::from_iter(levels.filter(|level| !ids.contains_key(level))) {
+            let subscribe = account_operation::subscribe(missing, true);
+            // The mail matters more than a subscription beyond the limit.
+            let _ = store.write_account(sequence, account, subscribe).await?;
+        }
+        let top = name.top_level();
+        if top.default_use().is_some() && !ids.contains_key(&top) {
+            // Only CREATE gives it its special use, and the top level inherits no rights. A refusal
+            // that matters is repeated below.
+            let new = NewMailbox { name: top, special_use: None, subscribed: false };
+            let _ = store
+                .write_account(sequence, account, account_operation::create_mailbox(new))
+                .await?;
+        }
+        let recreation =
+            MailboxRecreation { store, account, token: None, name, special_use: None, acl: &[] };
+        if let Err(refusal) = Box::pin(recreation.run(sequence)).await? {
+            return Ok(Err(refusal));
+        }
+        let status = store.status(account, MailboxRef::Name(name.clone())).await?;
+        Ok(status.map(|status| status.id).ok_or(CommandRefusal::NoSuchMailbox))
+    }
+}
+
+/// Adds a message to the usage, unless it would exceed the quota.
+fn charge(usage: &mut QuotaUsage, size: u32) -> bool {
+    let (bytes, messages) = (usage.storage_bytes + u64::from(size), usage.messages + 1);
+    let fits = usage.limit.storage_bytes.is_none_or(|max| bytes <= max)
+        && usage.limit.messages.is_none_or(|max| messages <= max);
+    if fits {
+        (usage.storage_bytes, usage.messages) = (bytes, messages);
+    }
+    fits
+}
