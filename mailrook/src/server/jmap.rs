@@ -10,8 +10,8 @@ use mailrook_bayes::JunkTrainer;
 use mailrook_jmap::{Id, Limits, Methods};
 use mailrook_jmap_contacts::{CONTACTS_CAPABILITY, ContactMethods};
 use mailrook_jmap_mail::{
-    BLOB_CAPABILITY, Blob, BlobMethods, MAIL_CAPABILITY, MAIL_SHARE_CAPABILITY, MailMethods,
-    SharedMailAccounts, UploadSource,
+    BLOB_CAPABILITY, Blob, BlobMethods, DELETED_CAPABILITY, DeletedEmailMethods, MAIL_CAPABILITY,
+    MAIL_SHARE_CAPABILITY, MailMethods, SharedMailAccounts, UploadSource,
 };
 use mailrook_jmap_principals::{PRINCIPALS_CAPABILITY, PrincipalMethods};
 use mailrook_jmap_sieve::{
@@ -126,6 +126,7 @@ pub(super) fn router(
     let contacts = ContactMethods::new(Arc::clone(&store) as _, Arc::clone(&emails));
     capabilities.push(contacts_capability(contacts));
     capabilities.push(principals_capability(running, client));
+    capabilities.push(deleted_capability(client));
     jmap_router(JmapServices {
         logins,
         mailstore: Arc::clone(&store) as _,
@@ -153,6 +154,22 @@ fn principals_capability(running: &Arc<RunningServer>, client: &StoreClient) -> 
             Arc::new(client.clone()),
             move || running.config.read().web.directory_lookup,
         )),
+    }
+}
+
+fn deleted_capability(client: &StoreClient) -> JmapCapability {
+    JmapCapability {
+        uri: DELETED_CAPABILITY,
+        properties: json!({}),
+        account_properties: json!({}),
+        data_types: &["DeletedEmail"],
+        polled_types: &[],
+        methods: Arc::new(DeletedEmailMethods {
+            directory: Arc::new(client.cached_directory()),
+            mailstore: Arc::new(client.clone()),
+            tables: Arc::new(client.clone()),
+            namespaces: Default::default(),
+        }),
     }
 }
 

@@ -12,6 +12,7 @@ mod blob_id;
 mod blob_methods;
 mod changes_page;
 mod compose;
+mod deleted;
 mod email;
 mod error;
 mod header;
@@ -45,6 +46,7 @@ pub use crate::{
     blob::{Blob, UploadSource},
     blob_id::{BlobId, BlobSource},
     blob_methods::{BLOB_CAPABILITY, BlobMethods},
+    deleted::{DELETED_CAPABILITY, DeletedEmailMethods},
     error::{limit_error, store_error, store_set_error},
     index::visible_copies,
     query::parse_words,

@@ -1,6 +1,7 @@
 //! Shared mailboxes. Alice owns `a1`; Bob (`a2`) is in her domain, and Carol (`a3`) is not.
 
 mod accounts;
+mod deleted;
 mod guests;
 mod hidden;
 mod keywords;
