@@ -522,6 +522,7 @@ impl RequestHandler {
         let (target, parts) = parts.await.map_err(internal)??;
         if matches!(target, MailboxRef::Kept { .. }) {
             self.mailstore.require(Feature::KeptMail).await??;
+            crate::quota::note_kept_mail(&*self.directory).await?;
             mailbox = target;
         }
         let prepared = parts.into_iter().map(|part| spawn_blocking(move || prepare(part)));

@@ -96,7 +96,7 @@ pub enum Command {
     /// Create, list, browse and verify backups
     #[command(subcommand)]
     Backup(mailrook_restore::BackupCommand),
-    /// Restore mail from a backup
+    /// Restore deleted mail, or restore from a backup
     #[command(subcommand)]
     Restore(mailrook_restore::RestoreCommand),
     /// Recover from lost, reverted or damaged machines, or from the loss of the whole site

@@ -26,7 +26,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use mailrook_admin_cli::{CliError, Context, point_in_time};
+use mailrook_admin_cli::{CliError, Context, deleted_mail, point_in_time};
 use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotId};
 use mailrook_config::Config;
 use mailrook_types::Timestamp;
@@ -45,6 +45,13 @@ const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 /// Subcommands of `mailrook restore`.
 #[derive(Debug, Subcommand)]
 pub enum RestoreCommand {
+    /// Restore recently deleted mail, without a backup
+    #[command(
+        after_help = "Examples:\n  mailrook restore deleted alice@example.org --dry-run\n  mailrook restore \
+         deleted alice@example.org --mailbox Projects --since 2h\n\nMail returns to the mailbox that it was \
+         in before Trash. Nothing is restored twice."
+    )]
+    Deleted(deleted_mail::DeletedArguments),
     /// Restore missing mail to an account, leaving existing mail unchanged
     #[command(
         after_help = "Examples:\n  mailrook restore account alice@example.org --key backup.key --at \
@@ -107,6 +114,7 @@ pub fn run_restore(
     prepare_data_dir: PrepareDataDir,
 ) -> Result<(), CliError> {
     match command {
+        RestoreCommand::Deleted(arguments) => deleted_mail::run(arguments, context),
         RestoreCommand::Account(arguments) => account::run(&arguments, context),
         RestoreCommand::Domain(arguments) => domain::run(&arguments, context),
         RestoreCommand::Cluster(arguments) => cluster::run(&arguments, context, prepare_data_dir),

@@ -53,6 +53,7 @@ export interface Operations {
   "alias-list": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { aliases: Array<AliasInfo> }; read_only: true };
   "alias-remove": { request: { address: Address; targets: Array<Address> }; reply: { done: boolean }; read_only: false };
   "mailbox-list": { request: { address: Address }; reply: { mailboxes: Array<MailboxInfo>; user: Address }; read_only: true };
+  "restore-deleted": { request: { cursor?: number | null; dry_run?: boolean; selection: DeletedMailSelection }; reply: { deleted_mail: DeletedMailReport }; read_only: false };
   "mailbox-where": { request: { address: Address }; reply: AccountLocation; read_only: true };
   "mailbox-share": { request: { mailbox: string; owner: Address; rights: string; with: ShareGrantee }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "mailbox-shares": { request: { mailbox?: string | null; owner: Address }; reply: { shares: Array<MailboxShare> }; read_only: true };
@@ -405,6 +406,9 @@ export type FolderRestoreJob = { dry_run: boolean; id: string; node: string; sel
 export type FolderRestoreReply = { snapshots: Array<RecoveryPoint> } | { job: FolderRestoreJob };
 export type FolderRestoreReport = { folders: Array<RestoredFolder>; losses: Array<string>; omitted: number; warnings: Array<string> };
 export type FolderRestoreState = { running: string } | { finished: FolderRestoreReport } | { failed: string };
+export type DeletedFolder = { failed: number; failure: string | null; name: string; over_quota: number; present: number; restored: number; withheld: number };
+export type DeletedMailReport = { folders: Array<DeletedFolder>; keep_days: number; next: number | null; user: Address };
+export type DeletedMailSelection = { address: Address; mailbox?: string | null; since?: Timestamp | null; until?: Timestamp | null };
 export type FolderSelection = { account: Address; at: Timestamp; folder: string | null; into_folder: string | null };
 export type FolderSelectionInput = { account: Address; at: Timestamp; folder?: string | null; into_folder?: string | null };
 export type ForwardingInfo = { keep_copy: boolean; targets: Array<Address> };

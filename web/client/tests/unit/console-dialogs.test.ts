@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import type { AccountLockout, AccountMoveRequest, VacationInfo } from "../../src/console/api-types.ts";
 import { type Action, commandLine, Form, type Plan } from "../../src/console/kit/index.ts";
+import { restoreDeleted } from "../../src/console/pages/accounts/deleted-mail.tsx";
 import { setVacation } from "../../src/console/pages/accounts/mail-handling.tsx";
 import { isPasswordSet } from "../../src/console/pages/accounts/security.tsx";
 import { splitRequests } from "../../src/console/pages/cluster-moves.tsx";
@@ -88,4 +89,15 @@ test("a lockout does not show a password that the server did not set", () => {
   const lockout = { account: { passwords: 1 } } as AccountLockout;
   assert.equal(isPasswordSet(lockout), true);
   assert.equal(isPasswordSet({ ...lockout, password_randomized: true }), false);
+});
+
+test("a restore of deleted mail follows every page, and sums them up", async (t) => {
+  const folder = { name: "Work", restored: 2, present: 1, withheld: 0, over_quota: 0, failed: 0, failure: null };
+  t.mock.method(globalThis, "fetch", async (_: unknown, request: RequestInit) => {
+    const { cursor, selection } = JSON.parse(String(request.body));
+    assert.deepEqual(selection, { address: USER, mailbox: "Work", since: Date.parse("2020-01-02T13:00Z") });
+    return Response.json({ deleted_mail: { keep_days: 14, folders: [folder], next: cursor ? null : 7 } });
+  });
+  const plan = fill(restoreDeleted(USER, "Work"), { since: "2020-01-02 14:00" });
+  assert.deepEqual(await plan.run(), { days: 14, rows: [{ ...folder, restored: 4, present: 2 }] });
 });

@@ -202,6 +202,7 @@ delegation/share {"owner": "$USER", "grantee": "$PEER"}
 delegation/team-add {"address": "$NEW", "members": ["$USER", "$PEER"]}
   delegation/team-remove {"address": "$NEW", "members": ["$PEER"]}
 mailbox-share {"owner": "$USER", "mailbox": "INBOX", "with": "$PEER", "rights": "lr"}
+restore-deleted {"selection": {"address": "$USER"}}
 mailbox-special-use {"address": "$USER", "mailbox": "Sent", "special_use": "\\Archive"}
 message/search {"domain": "$DOMAIN", "subject": "stored"}
 message/search {"accounts": ["$USER"], "subject": "stored"}

@@ -23,6 +23,7 @@ import { ConnectionsCard } from "../connections.tsx";
 import { badgeColumn, timeColumn } from "../parts/columns.tsx";
 import { AccountSending } from "../policies/sending.tsx";
 import { forwardingState, loginBars, maySwitchLogin } from "./account-state.ts";
+import { DeletedMailTab } from "./deleted-mail.tsx";
 import { changeName, offboardAccount, removeAccount, renameAccount, setLoginEnabled } from "./lifecycle.tsx";
 import { MailHandling, vacationState } from "./mail-handling.tsx";
 import { StorageCard } from "./quota.tsx";
@@ -34,6 +35,7 @@ const TABS = [
   ["security", "Security"],
   ["mail", "Vacation and forwarding"],
   ["sharing", "Sharing"],
+  ["deleted", "Deleted mail"],
   ["sending", "Sending"],
   ["connections", "Connections"],
 ] as const;
@@ -56,13 +58,18 @@ export function AccountDetail({ address, tab = "" }: { address: string; tab?: st
       </PageHeader>
       <Tabs
         label="Account"
-        items={TABS.map(([path, title]) => [title, href(["accounts", address, path].filter(Boolean)), path === tab])}
+        items={TABS.filter(([path]) => path !== "deleted" || can("restore-deleted")).map(([path, title]) => [
+          title,
+          href(["accounts", address, path].filter(Boolean)),
+          path === tab,
+        ])}
       />
       <Loaded load={load}>
         {({ account, usage, sieve }) => {
           if (tab === "security") return <SecurityTab account={account} />;
           if (tab === "mail") return <MailHandling address={account.user} sieve={sieve} />;
           if (tab === "sharing") return <SharingTab address={account.user} />;
+          if (tab === "deleted") return <DeletedMailTab address={account.user} />;
           if (tab === "sending") return <AccountSending address={account.user} />;
           if (tab === "connections") return <ConnectionsCard filter={{ user: account.user }} />;
           return (
