@@ -294,7 +294,8 @@ export class Commands {
     const ids = this.withoutMovedIn(store, targets.ids);
     ids.catch(() => {});
     const emptied = isEmptied ? this.emptied(mailbox.id) : undefined;
-    if (!(await this.app.confirm(t("deleteForever"), text))) return;
+    const note = lazyChunk.peek()?.keptNote(store, mailbox);
+    if (!(await this.app.confirm(t("deleteForever"), note ? `${text} ${note}` : text))) return;
     const plan: Plan = (email) => removalFrom(mailbox.id, [email]).leaving.get(email.id) ?? "destroy";
     this.app.closeConversation();
     this.app.jobs.start({ ...targets, store, ids, plan, text: t("deletedForever"), undoLoaded: null, emptied });

@@ -73,8 +73,8 @@ export const SHORTCUTS: Shortcut[] = [
 /** Keys that may auto-repeat. Any other held key would act on one message after another. */
 const REPEATED = ["j", "k", "n", "p"];
 
-/** Shortcuts that also work among the contacts. The others would act on mail that is out of sight. */
-const FOR_CONTACTS = ["z", "c", "/", "?"];
+/** Shortcuts that also work among the contacts and the deleted mail. The others would act on mail that is out of sight. */
+const WITHOUT_MAIL = ["z", "c", "/", "?"];
 
 const ALIASES: Record<string, string> = { Delete: "#", ArrowDown: "j", ArrowUp: "k", y: "e", "]": "e", Escape: "u" };
 
@@ -122,7 +122,7 @@ export function listenForKeys(app: App, signal: AbortSignal): void {
     const place = first === "g" ? PLACES[pressed] : undefined;
     const key = ALIASES[pressed] ?? pressed;
     if (event.repeat && !REPEATED.includes(key)) return;
-    if (app.route.peek().view === "contacts" && !place && !FOR_CONTACTS.includes(key)) return;
+    if (["contacts", "deleted"].includes(app.route.peek().view) && !place && !WITHOUT_MAIL.includes(key)) return;
     const shortcut = SHORTCUTS.find((known) => known.keys === (first === "*" ? `* ${key}` : key));
     if (place?.startsWith("search/")) app.search(place.slice(7));
     else if (place) app.openMailbox(place);

@@ -4,7 +4,7 @@ import type { Id } from "./jmap/types.ts";
 import { searchOf, tokenOf } from "./session/search-tokens.ts";
 
 export interface Route {
-  view: "mail" | "settings" | "filters" | "contacts";
+  view: "mail" | "settings" | "filters" | "contacts" | "deleted";
   /** The contact or group that is open in the view "contacts". */
   contactId?: Id;
   /** A shared account; null for the user's own. */
@@ -37,7 +37,7 @@ export function routeOf(hash: string): Route {
     return { ...route, account: (route.view === "mail" && account) || null };
   }
   if (place === "contacts") return { ...START, view: place, contactId: rest[0] };
-  if (place === "settings" || place === "filters") return { ...START, view: place };
+  if (place === "settings" || place === "filters" || place === "deleted") return { ...START, view: place };
   if (place === "search") {
     const [search = "", threadId = null, emailId = null] = rest;
     return { ...START, search: searchOf(search), threadId, emailId };

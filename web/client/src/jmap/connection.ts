@@ -6,6 +6,8 @@ import type { CoreCapability, Id, RefusalDetails, Session, SetError, Upload } fr
 
 export const MAIL = "urn:ietf:params:jmap:mail";
 
+export const DELETED_MAIL = "urn:mailrook:jmap:deleted";
+
 /** Capabilities by data type. */
 export const FILTER_CAPABILITIES = {
   VacationResponse: "urn:ietf:params:jmap:vacationresponse",
@@ -20,6 +22,7 @@ const USING = [
   "urn:ietf:params:jmap:submission",
   "urn:ietf:params:jmap:quota",
   "urn:ietf:params:jmap:contacts",
+  DELETED_MAIL,
   ...Object.values(FILTER_CAPABILITIES),
 ];
 

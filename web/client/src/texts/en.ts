@@ -26,6 +26,19 @@ export const en = {
   signingOut: "Signing out…",
   signOutUnsaved:
     "You are signed out, but a message or change was not completed. Sign in again in this browser, and check Drafts.",
+  // Recently deleted
+  recentlyDeleted: "Recently deleted",
+  keptFor: "Deleted mail can be restored from “Recently deleted” for {period}.",
+  nothingDeleted: "There is no mail to restore.",
+  deletedOn: "Deleted {date}",
+  withSubfolders: "Include subfolders",
+  restore: "Restore",
+  restoreFolder: "Restore folder",
+  restoredCount: "Messages restored: {count}.",
+  restorePresent: "Skipped because you still have them: {count}.",
+  restoreWithheld:
+    "Skipped because their folder is now shared with more people: {count}. Stop sharing it, then try again.",
+  restoreOverQuota: "Skipped for lack of space: {count}. Delete other mail, then try again.",
   // Folders
   folders: "Folders",
   inbox: "Inbox",
@@ -146,7 +159,7 @@ export const en = {
   cancel: "Cancel",
   save: "Save",
   back: "Back",
-  deleteSelectedConfirm: "Permanently delete all selected messages? This cannot be undone.",
+  deleteSelectedConfirm: "Permanently delete all selected messages?",
   discardTitle: "Discard changes",
   // Notices
   archived: "Archived",

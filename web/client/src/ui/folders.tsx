@@ -184,9 +184,14 @@ function SharedFolders({ store, onPick }: AccountProps) {
 export function Folders({ onPick }: { onPick: () => void }) {
   const app = useApp();
   const rows = useRows(app.store);
-  // "Starred" follows the inbox and its subfolders.
-  const second = rows.findIndex(({ depth }, row) => row > 0 && depth === 0);
-  const beforeStarred = (second < 0 ? rows.length : second) - 1;
+  const endOfTree = (start: number) => {
+    const next = rows.findIndex(({ depth }, row) => row > start && depth === 0);
+    return (next < 0 ? rows.length : next) - 1;
+  };
+  // "Starred" follows the inbox and its subfolders, and "Recently deleted" the trash.
+  const beforeStarred = endOfTree(0);
+  const trash = rows.findIndex(({ mailbox }) => mailbox.role === "trash");
+  const beforeDeleted = endOfTree(trash < 0 ? rows.length : trash);
   return (
     <nav class="folders" aria-label={t("folders")} {...useFolderKeys()}>
       <ul>
@@ -198,6 +203,7 @@ export function Folders({ onPick }: { onPick: () => void }) {
                 <StarredLink onPick={onPick} />
               </li>
             )}
+            {row === beforeDeleted && lazyChunk.value && <lazyChunk.value.DeletedLink onPick={onPick} />}
           </Fragment>
         ))}
       </ul>

@@ -15,6 +15,8 @@ export { answer, editDraft, openTemplate, writeNew, writeTo } from "./compose.ts
 export { ComposerWindows } from "./composer.tsx";
 export { composersOf } from "./composers.ts";
 export { Conversation } from "./conversation.tsx";
+export { DeletedLink, keptNote } from "./deleted-link.tsx";
+export { DeletedView } from "./deleted-view.tsx";
 export { saveFile } from "./download.ts";
 export { prepareFrame } from "./empty-frames.ts";
 export { FiltersView } from "./filters-view.tsx";

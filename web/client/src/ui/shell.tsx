@@ -145,6 +145,8 @@ export function Shell() {
         SettingsView && <SettingsView />
       ) : view === "contacts" ? (
         lazyChunk.value && <lazyChunk.value.ContactsPage />
+      ) : view === "deleted" ? (
+        lazyChunk.value && <lazyChunk.value.DeletedView />
       ) : view === "filters" ? (
         FiltersView && <FiltersView />
       ) : (
