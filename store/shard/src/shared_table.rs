@@ -17,6 +17,8 @@ impl SharedTableId {
     pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId(14);
     /// Submissions that can still be cancelled (undo send).
     pub const HELD_SUBMISSIONS: SharedTableId = SharedTableId(17);
+    /// Progress of the sweep that ends kept mail.
+    pub const QUOTA_SWEEP: SharedTableId = SharedTableId(28);
     /// Hashes of the passwords that LDAP last accepted or refused.
     pub const LDAP_PASSWORDS: SharedTableId = SharedTableId(35);
     /// OpenID Connect sign-ins.
@@ -42,8 +44,8 @@ pub struct SharedTableCommand {
 }
 
 impl SharedTableCommand {
-    /// True if the command removes entries, cancels a queued message, or logs in a user who may
-    /// then delete mail. These changes need only a few entries per account.
+    /// True if the command removes entries, cancels a queued message, logs in a user who may then
+    /// delete mail, or advances the sweep. These changes need only a few entries per account.
     pub(crate) fn frees_space(&self) -> bool {
         let for_logins = [
             SharedTableId::BROWSER_SESSIONS,
@@ -53,7 +55,7 @@ impl SharedTableCommand {
         ];
         let mut ops = self.ops.iter();
         ops.all(|(table, _, op)| match (*table, op) {
-            (_, SharedTableOp::Delete) => true,
+            (_, SharedTableOp::Delete) | (SharedTableId::QUOTA_SWEEP, _) => true,
             (SharedTableId::HELD_SUBMISSIONS, SharedTableOp::CompareAndPut { expected, .. }) => {
                 expected.is_some()
             }
@@ -171,6 +173,21 @@ pub fn slot_of_table_key(table: SharedTableId, key: &[u8]) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sweep_records_its_progress_on_a_full_disk() {
+        let op = OperationId {
+            client: mailrook_types::StoreClientId(1),
+            sequence: 1,
+            number: 1,
+            lowest_unanswered: 1,
+        };
+        let put = SharedTableOp::Put { value: Vec::new(), expires: None };
+        let command =
+            |table| SharedTableCommand { op, ops: vec![(table, Vec::new(), put.clone())] };
+        assert!(command(SharedTableId::QUOTA_SWEEP).frees_space());
+        assert!(!command(SharedTableId(27)).frees_space());
+    }
 
     #[test]
     fn slots_never_change() {

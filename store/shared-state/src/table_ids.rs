@@ -67,8 +67,8 @@ table_ids! {
     RULE_HITS = SharedTableId(26);
     /// Quota warnings that have been sent to users: `admin/server`.
     QUOTA_WARNINGS = SharedTableId(27);
-    /// Progress of the quota sweep, and the clock of autoexpunge: `admin/server`.
-    QUOTA_SWEEP = SharedTableId(28);
+    /// Progress of the quota sweep, its clock, and its notes on kept mail: `admin/server`.
+    QUOTA_SWEEP = SharedTableId::QUOTA_SWEEP;
     /// Totals of the DMARC and TLS reports that other domains send: `smtp/reports`.
     RECEIVED_REPORTS = SharedTableId(31);
     /// Progress of reading the accounts that receive those reports: `smtp/reports`.
