@@ -122,6 +122,9 @@ pub enum DisablingAuthority {
 pub struct AccountUsage {
     pub bytes: u64,
     pub messages: u64,
+    /// Size of the kept mail, if there is any. Only `account-show` gives it, and only to the site role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_bytes: Option<u64>,
 }
 
 /// Metadata of a password, without its verifier.

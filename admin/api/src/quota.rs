@@ -1,4 +1,4 @@
-//! Default quotas, usage of accounts, and expiry of Trash and Junk.
+//! Default quotas, usage of accounts, the expiry of mail, and the time for which deleted mail is kept.
 
 use std::fmt;
 
@@ -70,7 +70,8 @@ operations! {
             next_page: Usage { next, .. } => *after = Some(next?);
         }
 
-        /// Like `usage`, but also makes the shards enforce the current quotas of the listed accounts.
+        /// Like `usage`, but also gives the shards the current quotas and `keep_deleted_days` of the
+        /// listed accounts.
         Apply {
             domain: Option<Domain>,
             after: Option<Address>,
@@ -103,6 +104,13 @@ operations! {
             account: Option<Address>,
             trash_days: Option<LimitSetting>,
             junk_days: Option<LimitSetting>,
+            /// Age limit of all other folders. Needs feature level 16.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            other_days: Option<LimitSetting>,
+            /// Time for which deleted mail is kept; `"none"` keeps none. For a domain or the site, it
+            /// takes effect on `apply`, or otherwise in the background. Needs feature level 16.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            keep_deleted_days: Option<LimitSetting>,
         } => {
             operation: write "autoexpunge-set" in Quotas;
             call: autoexpunge_set -> (AutoexpungeInfo, bool);
@@ -113,18 +121,41 @@ operations! {
             subject: Some(describe_limits(
                 domain,
                 account,
-                [("trash days", trash_days), ("junk days", junk_days)],
+                [
+                    ("trash days", trash_days),
+                    ("junk days", junk_days),
+                    ("other days", other_days),
+                    ("keep deleted days", keep_deleted_days),
+                ],
             ));
             log_name: "autoexpunge-set";
+        }
+
+        /// Counts the mail that a change of `other_days` would expire at once, in a page of accounts.
+        AutoexpungePreview {
+            domain: Option<Domain>,
+            account: Option<Address>,
+            other_days: LimitSetting,
+            after: Option<Address>,
+        } => {
+            operation: read "autoexpunge-preview" in Quotas;
+            call: autoexpunge_preview -> ExpiringMail;
+            reply: AutoexpungePreview { expiring, .. } => expiring;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+            log_name: "autoexpunge-preview";
+            next_page: AutoexpungePreview { next, .. } => *after = Some(next?);
         }
     }
 }
 
 /// Describes the owner and the new values of a setting for the log.
-pub(crate) fn describe_limits(
+pub(crate) fn describe_limits<const N: usize>(
     domain: &Option<Domain>,
     account: &Option<Address>,
-    values: [(&str, &Option<LimitSetting>); 2],
+    values: [(&str, &Option<LimitSetting>); N],
 ) -> String {
     let owner = account.as_ref().map(Address::to_string);
     let owner = owner.or_else(|| domain.as_ref().map(Domain::to_string));
@@ -150,13 +181,16 @@ pub enum QuotaReply {
     Autoexpunge(Vec<AutoexpungeInfo>),
     /// Autoexpunge setting after a change.
     AutoexpungeSet { setting: AutoexpungeInfo, changed: bool },
+    /// Mail that would expire. If `next` is set, it is the cursor for the next page.
+    AutoexpungePreview { expiring: ExpiringMail, next: Option<Address> },
 }
 
 /// Limit as set for an account, a domain or the site. In JSON: `"default"`, `"none"` or a number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum LimitSetting {
     /// The domain's or the site's value applies.
+    #[default]
     #[serde(rename = "default")]
     Inherited,
     /// No limit, regardless of defaults.
@@ -214,6 +248,25 @@ pub struct AutoexpungeInfo {
     pub account: Option<Address>,
     pub trash_days: LimitSetting,
     pub junk_days: LimitSetting,
+    /// Age limit of all other folders.
+    #[serde(default)]
+    pub other_days: LimitSetting,
+    /// Time for which deleted mail is kept; `"none"` keeps none.
+    #[serde(default)]
+    pub keep_deleted_days: LimitSetting,
+}
+
+/// Mail that a new age limit would expire at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ExpiringMail {
+    pub messages: u64,
+    /// Size, estimated from the mean size of each folder's messages.
+    pub bytes: u64,
+    /// Number of accounts that have such mail.
+    pub accounts: u64,
+    /// Number of accounts whose shard did not answer in time.
+    pub uncounted_accounts: u64,
 }
 
 /// Limits that apply to an account.

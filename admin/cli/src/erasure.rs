@@ -3,7 +3,10 @@
 use mailrook_admin_api::{AdminRequest, ErasureGap, ErasureReport, list_shards};
 use mailrook_types::ShardId;
 
-use super::{CliError, Context};
+use super::{
+    CliError, Context,
+    output::{counted, human_bytes},
+};
 
 /// Erases deleted mail on all nodes, and fails if some may remain.
 pub fn run(no_wait: bool, context: &Context) -> Result<(), CliError> {
@@ -31,6 +34,20 @@ fn text(report: &ErasureReport) -> String {
             lines.push(format!("All other deleted mail was erased on {nodes}."));
         }
     }
+    if let Some(kept) = report.kept {
+        let (messages, size) =
+            (counted(kept.messages, "message", "messages"), human_bytes(kept.bytes));
+        lines.push(format!(
+            "Kept mail, which users can restore, is not erased: {messages} ({size}) at the last count.\n  \
+             To end it, run `mailrook autoexpunge set --keep-deleted none`, and repeat the erasure."
+        ));
+        if kept.held_messages > 0 {
+            lines.push(format!(
+                "  A legal hold preserves {} of them until it is lifted: see `mailrook legal-hold list`.",
+                kept.held_messages
+            ));
+        }
+    }
     lines.push("Backups keep deleted mail until their snapshots are pruned.".to_owned());
     lines.join("\n")
 }
@@ -41,5 +58,22 @@ fn gap_line(gap: &ErasureGap) -> String {
     match shards.is_empty() {
         true => format!("  on {node}: {}", gap.reason),
         false => format!("  on {node}, in {}: {}", list_shards(&shards), gap.reason),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_admin_api::KeptMailTotals;
+
+    use super::*;
+
+    #[test]
+    fn report_says_what_is_kept_and_why() {
+        assert!(!text(&ErasureReport::default()).contains("Kept mail"));
+        let kept = Some(KeptMailTotals { messages: 3, bytes: 2_000, held_messages: 2 });
+        let text = text(&ErasureReport { kept, ..ErasureReport::default() });
+        for part in ["3 messages (2.0 KB)", "--keep-deleted none", "legal hold preserves 2 "] {
+            assert!(text.contains(part), "{text}");
+        }
     }
 }

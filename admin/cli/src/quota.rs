@@ -156,10 +156,12 @@ fn show_for_account(context: &Context, address: Address) -> Result<(), CliError>
     let result = json!({"account": &account, "usage": usage});
     context.output.print(&result, || match &usage {
         Some(usage) => format!(
-            "{}\nUsed: {} in {}.",
+            "{}\nUsed: {} in {}.{}",
             account_quota_text(&account),
             human_bytes(usage.bytes),
-            counted(usage.messages, "message", "messages")
+            counted(usage.messages, "message", "messages"),
+            (usage.kept_bytes)
+                .map_or_else(String::new, |bytes| format!("\nKept mail: {}.", human_bytes(bytes)))
         ),
         None => account_quota_text(&account),
     });

@@ -231,7 +231,7 @@ fn judge_disk(notes: &mut FindingsBuilder, status: &ServerStatus) {
                 megabytes(free)
             ),
             "Free up space, enlarge the disk, or lower store.disk_reserve and restart: see \
-             docs/guides/operations/disks.md.",
+             docs/guides/operations/disks.md. Meanwhile the oldest kept mail, if any, ends early.",
         );
     } else if free < reserve.saturating_mul(times) / of {
         notes.add(

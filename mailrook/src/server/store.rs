@@ -184,6 +184,9 @@ impl StoreServices {
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
         if links.as_ref().is_none_or(|links| is_founder(links, &node)) {
             found_site(options, &client).await.map_err(with_remedy)?;
+            // Last, because it raises the feature level.
+            let kept = mailrook_admin_server::keep_deleted_on_new_site(&client, levels.highest);
+            kept.await.map_err(with_remedy)?;
         }
         let deadline = LOOK_MAX;
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });

@@ -68,4 +68,13 @@ fn default_quota_is_enforced_shown_and_warned_of() {
     says("autoexpunge set --trash 2w --yes", "Trash after 14 days");
     says("autoexpunge set --account zoe@a.test --trash off", "never");
     says("autoexpunge list", "zoe@a.test");
+    says("autoexpunge set --junk never", "Keep deleted mail: 14 days");
+    says("autoexpunge set --keep-deleted 30d", "Keep deleted mail: 30 days");
+    says("autoexpunge set --other 1y --dry-run", "0 messages");
+    for (option, question) in
+        [("--keep-deleted none", "permanently"), ("--other 1y", "would expire")]
+    {
+        let (code, _, asked) = run(&format!("autoexpunge set {option}"));
+        assert!(code == 2 && asked.contains(question), "{asked}");
+    }
 }

@@ -11,7 +11,7 @@ const TOPICS: &[(&str, &[Row])] = &[
             ("domain, alias, apply", "Domains, DNS, DKIM; aliases; a whole site from a file"),
             ("account, session", "Accounts, passwords, forwarding; client sessions"),
             ("mailbox, share", "Mailboxes; access to them for other users"),
-            ("quota, autoexpunge", "Storage limits; cleanup of Trash and Junk"),
+            ("quota, autoexpunge", "Storage limits; age limits, keeping deleted mail"),
         ],
     ),
     (

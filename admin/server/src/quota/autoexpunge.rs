@@ -1,48 +1,44 @@
-//! Expiry of mail in Trash and Junk, by the time at which it came into that mailbox (SAVEDATE),
-//! or at which the mailbox got its special use if that is later.
+//! Expiry of mail, by the time at which it came into its mailbox (SAVEDATE), or at which that became
+//! or ceased to be Trash or Junk if that is later.
 
-use std::{collections::HashMap, time::Duration};
+use std::collections::HashMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AutoexpungeInfo, LimitSetting, QuotaReply};
-use mailrook_policies::{self as policies, Policy, Stored};
-use mailrook_quota::finite;
+use mailrook_policies::{self as policies, Stored};
+use mailrook_retention::{Autoexpunge, RetentionPolicy, age, expiry_clock::ExpiryClock};
 use mailrook_store_api::{
     MailstoreCalls,
-    meta::{AccountRecord, PolicyKind, PolicySubject},
-    shard::{CommandRefusal, account_operation},
+    meta::{AccountRecord, PolicySubject},
+    shard::{CommandRefusal, MailboxInfo, account_operation},
 };
-use mailrook_types::{AccountId, Address, Domain, MailboxId, SpecialUse, Timestamp, Uid, UidSet};
-use serde::{Deserialize, Serialize};
+use mailrook_types::{
+    AccountId, Address, Domain, Feature, MailboxId, SpecialUse, Timestamp, Uid, UidSet,
+};
 use tracing::info;
 
-use super::{CONCURRENCY, edited, expiry_clock::ExpiryClock, expiry_start::ExpiryStarts, shown};
+use super::{CONCURRENCY, edited, expiry_start::ExpiryStarts, kept_use::note_kept_mail, shown};
 use crate::request_handler::{AdminError, RequestHandler};
 
 /// Maximum autoexpunge age that can be set: a hundred years.
 const DAYS_MAX: u64 = 36_500;
 /// Number of messages in the first batch read from a mailbox. Usually few or none have expired.
-const FIRST_BATCH_MESSAGES: u32 = 16;
-/// Number of messages in each later batch, and in one expunge command.
-const BATCH_MESSAGES: u32 = 1_000;
+pub(super) const FIRST_BATCH_MESSAGES: u32 = 16;
+/// Number of messages in each later batch, and in one command.
+pub(super) const BATCH_MESSAGES: u32 = 1_000;
 /// Maximum number of batches per mailbox in one sweep. The next sweep continues with the rest.
 const BATCHES_MAX: usize = 20;
 
-/// Ages in days at which mail in Trash and Junk is expunged. Like a default quota, each is
-/// inherited if `None`, and may be unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Autoexpunge {
-    trash_days: Option<u64>,
-    junk_days: Option<u64>,
-}
-
-impl Policy for Autoexpunge {
-    const KIND: PolicyKind = PolicyKind::AUTOEXPUNGE;
-}
-
 /// All autoexpunge settings, by owner.
 pub(super) struct ExpiryRules(HashMap<PolicySubject, Autoexpunge>);
+
+/// Mailbox that has messages and an age limit.
+pub(super) struct ExpiringMailbox {
+    pub(super) mailbox: MailboxInfo,
+    /// Messages that were saved before this time have expired.
+    pub(super) cutoff: Timestamp,
+    now: Timestamp,
+}
 
 impl ExpiryRules {
     pub(super) fn new(records: Vec<Stored<Autoexpunge>>) -> ExpiryRules {
@@ -54,22 +50,23 @@ impl ExpiryRules {
         self.0.is_empty()
     }
 
-    /// Returns the special uses whose mail expires in this account, each with its maximum age.
-    pub(super) fn ages(&self, record: &AccountRecord) -> Vec<(SpecialUse, Duration)> {
-        let owners = [
-            PolicySubject::Account(record.id),
-            PolicySubject::Domain(record.address.domain.clone()),
-            PolicySubject::Site,
-        ];
-        let levels = || owners.iter().filter_map(|owner| self.0.get(owner));
-        let ages = [
-            (SpecialUse::Trash, levels().find_map(|set| set.trash_days)),
-            (SpecialUse::Junk, levels().find_map(|set| set.junk_days)),
-        ];
-        let age = |days: u64| Duration::from_secs(days.saturating_mul(86_400));
-        (ages.into_iter())
-            .filter_map(|(special_use, days)| Some((special_use, age(finite(days)?))))
-            .collect()
+    /// True if any owner keeps deleted mail.
+    pub(super) fn keeps_deleted(&self) -> bool {
+        self.0.values().any(|ages| !ages.keep_deleted().is_zero())
+    }
+
+    /// Returns the ages that apply to an account.
+    pub(super) fn ages(&self, record: &AccountRecord) -> Autoexpunge {
+        let owners = RetentionPolicy::owners(record);
+        let levels = owners.iter().filter_map(|owner| self.0.get(owner).copied());
+        levels.fold(Autoexpunge::default(), Autoexpunge::or)
+    }
+
+    /// Returns a copy in which one owner has another age for the other folders.
+    pub(super) fn with_other_days(&self, owner: PolicySubject, days: Option<u64>) -> ExpiryRules {
+        let mut rules = self.0.clone();
+        rules.entry(owner).or_default().other_days = days;
+        ExpiryRules(rules)
     }
 }
 
@@ -97,79 +94,124 @@ impl RequestHandler {
         })
     }
 
+    /// Changes the ages of Trash, Junk and the other folders, and the time for which mail is kept.
     pub(super) async fn set_autoexpunge(
         &self,
-        domain: Option<Domain>,
-        account: Option<Address>,
-        trash_days: Option<LimitSetting>,
-        junk_days: Option<LimitSetting>,
+        (domain, account): (Option<Domain>, Option<Address>),
+        settings: [Option<LimitSetting>; 4],
     ) -> Result<QuotaReply, AdminError> {
-        for setting in [trash_days, junk_days] {
-            if matches!(setting, Some(LimitSetting::Value(days)) if !(1..=DAYS_MAX).contains(&days))
-            {
-                return Err(AdminError::Invalid(format!(
-                    "the age must be between 1 and {DAYS_MAX} days; \"never\" keeps mail"
-                )));
-            }
+        check_ages(&settings)?;
+        let [trash_days, junk_days, other_days, keep_deleted_days] = settings;
+        if other_days.or(keep_deleted_days).is_some() {
+            self.mailstore.require(Feature::KeptMail).await??;
         }
-        let (owner, account) = match (&domain, &account) {
-            (None, None) => (PolicySubject::Site, None),
-            (Some(domain), None) => (PolicySubject::Domain(domain.clone()), None),
-            (None, Some(address)) => {
-                let record = self.known_account(address).await?;
-                (PolicySubject::Account(record.id), Some(record.address))
-            }
-            (Some(_), Some(_)) => {
-                let text = "specify either a domain or an account, not both";
-                return Err(AdminError::Invalid(text.to_owned()));
-            }
-        };
+        let (owner, record) = self.autoexpunge_owner(&domain, &account).await?;
+        if keep_deleted_days.is_some() {
+            note_kept_mail(&*self.directory).await?;
+        }
         let is_site = owner == PolicySubject::Site;
+        let keep_deleted_days = match keep_deleted_days {
+            Some(LimitSetting::Unlimited) if !is_site => Some(LimitSetting::Value(0)),
+            setting => setting,
+        };
         let edit = move |old: Autoexpunge| Autoexpunge {
             trash_days: edited(old.trash_days, trash_days, is_site),
             junk_days: edited(old.junk_days, junk_days, is_site),
+            other_days: edited(old.other_days, other_days, is_site),
+            keep_deleted_days: edited(old.keep_deleted_days, keep_deleted_days, is_site),
         };
         let (value, changed) = self.edit_limits(owner, edit).await?;
-        let setting = describe(domain, account, value);
+        if let (Some(record), Some(_)) = (&record, keep_deleted_days) {
+            self.follow_retention(record).await?;
+        }
+        let setting = describe(domain, record.map(|record| record.address), value);
         Ok(QuotaReply::AutoexpungeSet { setting, changed })
     }
 
-    /// Expunges an account's mail that has reached its maximum age, unless the account is being
-    /// migrated.
-    pub(super) async fn expire_mail(
+    /// Resolves the owner of a setting, with its record if it is an account.
+    pub(super) async fn autoexpunge_owner(
+        &self,
+        domain: &Option<Domain>,
+        account: &Option<Address>,
+    ) -> Result<(PolicySubject, Option<Box<AccountRecord>>), AdminError> {
+        match (domain, account) {
+            (None, None) => Ok((PolicySubject::Site, None)),
+            (Some(domain), None) => {
+                self.require_quota_domain(domain).await?;
+                Ok((PolicySubject::Domain(domain.clone()), None))
+            }
+            (None, Some(address)) => {
+                let record = self.known_account(address).await?;
+                Ok((PolicySubject::Account(record.id), Some(record)))
+            }
+            (Some(_), Some(_)) => {
+                let text = "specify either a domain or an account, not both";
+                Err(AdminError::Invalid(text.to_owned()))
+            }
+        }
+    }
+
+    /// True while a domain rename has yet to move the account. It moves the domain's settings first,
+    /// so the account would get the site's.
+    pub(super) async fn is_changing_domain(
         &self,
         record: &AccountRecord,
-        ages: &[(SpecialUse, Duration)],
+    ) -> Result<bool, AdminError> {
+        let domain = self.directory.domain_record(&record.address.domain).await?;
+        Ok(domain.is_none_or(|domain| domain.alias_of.is_some()))
+    }
+
+    /// Lists an account's mailboxes in which mail may have expired; none while it is being migrated.
+    pub(super) async fn expiring_mailboxes(
+        &self,
+        record: &AccountRecord,
+        ages: Autoexpunge,
         clock: &ExpiryClock,
         now: Timestamp,
-    ) -> Result<(), AdminError> {
-        if ages.is_empty() {
-            return Ok(());
+    ) -> Result<Vec<ExpiringMailbox>, AdminError> {
+        let [trash, junk, other] = [ages.trash_days, ages.junk_days, ages.other_days].map(age);
+        let mut expiring = Vec::new();
+        if trash.or(junk).or(other).is_none() {
+            return Ok(expiring);
         }
         let Some(list) = self.mailstore.mailboxes(record.id).await? else {
-            return Ok(());
+            return Ok(expiring);
         };
         let starts = ExpiryStarts::observe(&*self.tables, record.id, &list.mailboxes, now).await?;
-        // A rename moves a domain's settings before its accounts, which would get the site's ages.
-        let domain = self.directory.domain_record(&record.address.domain).await?;
-        if domain.is_none_or(|domain| domain.alias_of.is_some()) {
-            return Ok(());
+        if self.is_changing_domain(record).await? {
+            return Ok(expiring);
         }
         if let Some(migrations) = self.host.migrations()
             && migrations.is_migrating(record.id).await?
         {
-            return Ok(());
+            return Ok(expiring);
         }
         for mailbox in list.mailboxes {
-            let found = ages.iter().find(|(of, _)| Some(*of) == mailbox.special_use);
-            let Some((_, age)) = found.filter(|_| mailbox.status.messages > 0) else {
-                continue;
+            let age = match mailbox.special_use {
+                Some(SpecialUse::Trash) => trash,
+                Some(SpecialUse::Junk) => junk,
+                // This mail has not been sent yet.
+                Some(SpecialUse::Scheduled) => None,
+                _ => other,
             };
-            let (cutoff, now) = (clock.cutoff(*age), clock.now());
-            if !starts.is_before(mailbox.status.id, cutoff) {
-                continue;
+            if let Some(cutoff) = age.map(|age| clock.cutoff(age))
+                && mailbox.status.messages > 0
+                && starts.is_before(mailbox.status.id, cutoff)
+            {
+                expiring.push(ExpiringMailbox { mailbox, cutoff, now: clock.now() });
             }
-            let messages = (self.expunge_before(record.id, mailbox.status.id, cutoff, now)).await?;
+        }
+        Ok(expiring)
+    }
+
+    /// Expunges the mail that has reached its maximum age.
+    pub(super) async fn expire_mail(
+        &self,
+        record: &AccountRecord,
+        expiring: &[ExpiringMailbox],
+    ) -> Result<(), AdminError> {
+        for ExpiringMailbox { mailbox, cutoff, now } in expiring {
+            let messages = self.expunge_before(record.id, mailbox.status.id, *cutoff, *now).await?;
             if messages > 0 {
                 let (user, mailbox) = (&record.address, mailbox.name.to_string());
                 info!(%user, ?mailbox, messages, "expunged expired mail");
@@ -227,6 +269,17 @@ impl RequestHandler {
     }
 }
 
+pub(super) fn check_ages(settings: &[Option<LimitSetting>]) -> Result<(), AdminError> {
+    for setting in settings {
+        if matches!(setting, Some(LimitSetting::Value(days)) if !(1..=DAYS_MAX).contains(days)) {
+            return Err(AdminError::Invalid(format!(
+                "the age must be between 1 and {DAYS_MAX} days; \"none\" turns the setting off"
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn describe(
     domain: Option<Domain>,
     account: Option<Address>,
@@ -238,5 +291,10 @@ fn describe(
         account,
         trash_days: shown(value.trash_days, is_site),
         junk_days: shown(value.junk_days, is_site),
+        other_days: shown(value.other_days, is_site),
+        keep_deleted_days: match value.keep_deleted_days {
+            Some(0) => LimitSetting::Unlimited,
+            days => shown(days, is_site),
+        },
     }
 }

@@ -1,4 +1,4 @@
-//! Time since which a mailbox has been an account's Trash or Junk.
+//! Time since which a mailbox has been an account's Trash or Junk, or has ceased to be.
 //!
 //! Shards do not store it, so the sweep records when it first sees a [`SpecialUseChange`], or another
 //! mailbox in the role. That is never earlier than the change.
@@ -25,9 +25,12 @@ const DEFAULTS: [Holder; 2] = [
 ];
 
 /// Trash and Junk of one account.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ExpiryStarts {
     holders: [Holder; 2],
+    /// Mailboxes that were Trash or Junk, and the times at which that ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former: Vec<(MailboxId, Timestamp)>,
     written: Timestamp,
 }
 
@@ -47,11 +50,12 @@ impl ExpiryStarts {
         now: Timestamp,
     ) -> Result<ExpiryStarts, AdminError> {
         let key = account.0.to_be_bytes();
-        let before = STARTS
-            .get(tables, &key)
-            .await?
-            .unwrap_or(ExpiryStarts { holders: DEFAULTS, written: now });
-        let mut starts = ExpiryStarts { written: now, ..before };
+        let before = STARTS.get(tables, &key).await?.unwrap_or(ExpiryStarts {
+            holders: DEFAULTS,
+            former: Vec::new(),
+            written: now,
+        });
+        let mut starts = ExpiryStarts { written: now, ..before.clone() };
         let mut marked = Vec::new();
         for holder in &mut starts.holders {
             let current = mailboxes.iter().find(|of| of.special_use == Some(holder.special_use));
@@ -63,12 +67,21 @@ impl ExpiryStarts {
                     marked.push(change);
                 }
             }
+            if let Some(former) = holder.mailbox.filter(|former| Some(*former) != current) {
+                starts.former.retain(|(mailbox, _)| *mailbox != former);
+                starts.former.push((former, now));
+            }
             // A time in the future was recorded by a wrong clock.
             if holder.mailbox != current || holder.since > now {
                 (holder.mailbox, holder.since) = (current, now);
             }
         }
-        if starts.holders != before.holders || now.distance(before.written) > RECORD_RENEWAL {
+        starts.former.retain_mut(|(former, since)| {
+            *since = now.min(*since);
+            mailboxes.iter().any(|mailbox| mailbox.status.id == *former)
+        });
+        let has_changed = starts.holders != before.holders || starts.former != before.former;
+        if has_changed || now.distance(before.written) > RECORD_RENEWAL {
             let expires = Some(now.saturating_add(SpecialUseChange::LIFETIME));
             STARTS.put(&key, &starts, expires).apply(tables).await?;
         }
@@ -78,8 +91,9 @@ impl ExpiryStarts {
         Ok(starts)
     }
 
-    /// True if the mailbox got its special use before `cutoff`.
+    /// True unless the mailbox became or ceased to be Trash or Junk since `cutoff`.
     pub(super) fn is_before(&self, mailbox: MailboxId, cutoff: Timestamp) -> bool {
-        self.holders.iter().any(|of| of.mailbox == Some(mailbox) && of.since < cutoff)
+        self.holders.iter().all(|of| of.mailbox != Some(mailbox) || of.since < cutoff)
+            && self.former.iter().all(|(former, since)| *former != mailbox || *since < cutoff)
     }
 }

@@ -1,21 +1,32 @@
-//! Default quotas, usage, quota warnings, and expiry of Trash and Junk.
+//! Default quotas, usage, quota warnings, the expiry of mail, and the end of kept mail.
 //!
 //! The directory holds the settings, and each shard enforces the limits that it was last given.
 //! Commands pass a change on at once; the [`QuotaSweeper`] repairs what they missed.
 
 mod autoexpunge;
 mod defaults;
-mod expiry_clock;
+mod expiry_preview;
 mod expiry_start;
+mod full_disks;
+mod kept_limits;
+mod kept_mail;
+mod kept_notes;
+mod kept_summary;
+mod kept_use;
 mod sweep;
 mod usage;
+mod visit;
 mod warnings;
 
 use mailrook_admin_api::{AdminReply, LimitSetting, QuotaRequest};
 use mailrook_policies::{self as policies, Policy};
 use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject};
-use mailrook_types::Domain;
+use mailrook_types::{Domain, Timestamp};
 
+pub(crate) use kept_summary::hide_legal_holds;
+pub use kept_summary::{KeptSummary, held_mail_problem};
+pub use kept_use::keep_deleted_on_new_site;
+pub(crate) use kept_use::note_kept_mail;
 pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub(crate) use usage::{PAGE_ACCOUNTS, ShardTask, run_on_shards};
 
@@ -46,8 +57,20 @@ impl RequestHandler {
                 self.usage_page(range, true).await?
             }
             QuotaRequest::AutoexpungeList => self.list_autoexpunge().await?,
-            QuotaRequest::AutoexpungeSet { domain, account, trash_days, junk_days } => {
-                self.set_autoexpunge(domain, account, trash_days, junk_days).await?
+            QuotaRequest::AutoexpungeSet {
+                domain,
+                account,
+                trash_days,
+                junk_days,
+                other_days,
+                keep_deleted_days,
+            } => {
+                let settings = [trash_days, junk_days, other_days, keep_deleted_days];
+                self.set_autoexpunge((domain, account), settings).await?
+            }
+            QuotaRequest::AutoexpungePreview { domain, account, other_days, after } => {
+                self.preview_autoexpunge((domain, account), other_days, after, Timestamp::now())
+                    .await?
             }
         };
         let quota_reply = Box::new(reply);

@@ -1,29 +1,34 @@
-//! Paced sweep over all accounts: expires mail, repairs limits, sends warnings, and counts full
-//! mailboxes.
+//! Paced sweep over all accounts: expires mail, ends kept mail, repairs limits, sends warnings, and
+//! counts full mailboxes.
 //!
 //! The meta group's leader visits one page of accounts per tick, so the load does not depend on
 //! the size of the site. The position is kept in a cluster-wide table, where the next leader finds it.
 //! Every step is idempotent, so two nodes may sweep at once.
 
-use std::time::Duration;
+use std::{collections::HashSet, sync::atomic::Ordering, time::Duration};
 
 use futures::future::BoxFuture;
-use mailrook_admin_api::{Finding, RESTORE_STAGING_PREFIX, Severity};
+use mailrook_admin_api::{Finding, Severity};
 use mailrook_policies::PolicyCache;
+use mailrook_recovery_state::has_unmerged_history;
+use mailrook_retention::{Autoexpunge, LegalHold, RetentionPolicy, expiry_clock::ExpiryClock};
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
 use mailrook_store_api::{
     SharedTables,
-    meta::{AccountRecord, PolicyKind},
-    shard::QuotaLimit,
+    meta::{PolicyKind, PolicySubject},
+    shard::RetentionState,
 };
-use mailrook_types::{Address, Domain, Feature, SpecialUse, Timestamp};
+use mailrook_types::{Address, Domain, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{
-    autoexpunge::{Autoexpunge, ExpiryRules},
-    expiry_clock::ExpiryClock,
-    usage::{ShardTask, run_on_shards, used_percent},
+    autoexpunge::ExpiryRules,
+    full_disks::{DiskRelief, FullDisks},
+    kept_summary::KeptSummary,
+    kept_use::may_have_kept_mail,
+    usage::{ShardTask, run_on_shards},
+    visit::{PageConditions, Visit},
     warnings::NEARLY_FULL_PERCENT,
 };
 use crate::{
@@ -38,8 +43,10 @@ pub const QUOTA_SWEEP_TICK: Duration = Duration::from_secs(5);
 const PASS_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two passes that also expire mail.
 const EXPIRY_PAUSE: Duration = Duration::from_secs(3_600);
-/// Timeout for processing one account.
-const VISIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for checking one account.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for removing one account's mail, which suffices for millions of messages.
+const CLEAN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Timeout for reading the quota summary, which must not delay a metrics scrape.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -47,7 +54,7 @@ const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 /// ever reach 100%.
 const FULL_PERCENT: u64 = 99;
 /// Maximum number of accounts that the summary names.
-const NAMED_MAX: usize = 5;
+pub(super) const NAMED_MAX: usize = 5;
 
 const KEY: &[u8] = b"sweep";
 const RECORD: Table<SweepRecord> = Table::new(QUOTA_SWEEP, Codec::JSON);
@@ -55,15 +62,18 @@ const RECORD: Table<SweepRecord> = Table::new(QUOTA_SWEEP, Codec::JSON);
 /// State of the sweep on the leader of the meta group.
 pub struct QuotaSweeper {
     rules: PolicyCache<Autoexpunge, ExpiryRules>,
-    /// Versions of the default quotas and of the autoexpunge settings.
-    versions: (Option<Vec<u8>>, Option<Vec<u8>>),
+    legal_holds: PolicyCache<LegalHold, HashSet<PolicySubject>>,
+    /// Versions of the default quotas, of the autoexpunge settings and of the legal holds.
+    versions: [Option<Vec<u8>>; 3],
     /// End of the last pass, unless another is in progress or due.
     idle_since: Option<Timestamp>,
     /// End of the last pass that expired mail without a failure.
     expired_at: Option<Timestamp>,
+    full_disks: Option<FullDisks>,
+    disks_checked_at: Option<Timestamp>,
 }
 
-/// Accounts that are short of space, as of the last complete pass.
+/// Accounts that are short of space, and kept mail, as of the last complete pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QuotaSummary {
@@ -73,6 +83,8 @@ pub struct QuotaSummary {
     pub nearly_full: u64,
     /// Fullest of the full and nearly full accounts, with their usage in percent.
     fullest: Vec<(u64, Address)>,
+    /// Kept mail.
+    pub kept: KeptSummary,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +92,7 @@ pub struct QuotaSummary {
 struct SweepRecord {
     summary: QuotaSummary,
     unfinished: Option<Pass>,
+    relief: DiskRelief,
 }
 
 /// Progress of one pass over all accounts.
@@ -89,30 +102,22 @@ struct Pass {
     after: Option<Address>,
     expires_mail: bool,
     summary: QuotaSummary,
+    /// Date of the oldest kept mail that could still make room on a full disk.
+    oldest_kept: Option<Timestamp>,
     failed_accounts: u64,
     first_failure: Option<String>,
 }
-
-/// Work to do for one account.
-struct Visit<'a> {
-    record: &'a AccountRecord,
-    /// Quota limits that the account's shard should enforce; `None` if the account cannot have any.
-    limit: Option<QuotaLimit>,
-    ages: Vec<(SpecialUse, Duration)>,
-    clock: Option<&'a ExpiryClock>,
-    now: Timestamp,
-}
-
-/// Result for one account: quota usage in percent, and the first error of its independent steps.
-type Visited = (Option<u64>, Result<(), AdminError>);
 
 impl Default for QuotaSweeper {
     fn default() -> QuotaSweeper {
         QuotaSweeper {
             rules: PolicyCache::new(ExpiryRules::new),
-            versions: (None, None),
+            legal_holds: PolicyCache::new(|all| all.into_iter().map(|of| of.key.owner).collect()),
+            versions: Default::default(),
             idle_since: None,
             expired_at: None,
+            full_disks: None,
+            disks_checked_at: None,
         }
     }
 }
@@ -130,7 +135,8 @@ impl QuotaSweeper {
                 Ok(finished) => finished?,
                 Err(error) => return Some(Err(error)),
             };
-            self.idle_since = Some(now);
+            // Making room on a full disk takes several passes.
+            self.idle_since = pass.oldest_kept.is_none().then_some(now);
             let Some(first) = pass.first_failure else {
                 if pass.expires_mail {
                     self.expired_at = Some(now);
@@ -158,12 +164,19 @@ impl QuotaSweeper {
             expires_mail: (self.expired_at).is_none_or(|at| now.distance(at) >= EXPIRY_PAUSE),
             ..Pass::default()
         });
-        self.visit_page(admin, &mut pass, now).await?;
-        let is_finished = pass.after.is_none();
         let mut record = before.clone();
+        let kept = record.summary.kept.totals;
+        match kept.messages > kept.held_messages {
+            true => self.check_disks(admin, now).await,
+            false => (self.full_disks, self.disks_checked_at) = (None, None),
+        }
+        record.relief.observe(self.full_disks.as_ref(), now);
+        self.visit_page(admin, (&mut pass, &mut record.relief), now).await?;
+        let is_finished = pass.after.is_none();
         record.unfinished = (!is_finished).then(|| pass.clone());
         if is_finished {
             record.summary = pass.summary.clone();
+            record.relief.advance(pass.oldest_kept, now);
         }
         if record != before {
             RECORD.put(KEY, &record, None).apply(&*admin.tables).await?;
@@ -176,10 +189,12 @@ impl QuotaSweeper {
             return Ok(false);
         }
         let version = |kind: PolicyKind| admin.directory.setting(&kind.version_setting());
-        let versions = futures::try_join!(
+        let (quotas, ages, legal_holds) = futures::try_join!(
             version(PolicyKind::DEFAULT_QUOTA),
-            version(PolicyKind::AUTOEXPUNGE)
+            version(PolicyKind::AUTOEXPUNGE),
+            version(PolicyKind::LEGAL_HOLD)
         )?;
+        let versions = [quotas, ages, legal_holds];
         if versions != self.versions {
             (self.versions, self.idle_since, self.expired_at) = (versions, None, None);
         }
@@ -187,69 +202,103 @@ impl QuotaSweeper {
         Ok(self.idle_since.is_none())
     }
 
+    /// Looks for full disks, at most once between two passes.
+    async fn check_disks(&mut self, admin: &RequestHandler, now: Timestamp) {
+        if self.disks_checked_at.is_none_or(|at| now.distance(at) >= PASS_PAUSE) {
+            self.full_disks = FullDisks::of(&admin.host.cached_status().await);
+            self.disks_checked_at = Some(now);
+        }
+    }
+
     async fn visit_page(
         &self,
         admin: &RequestHandler,
-        pass: &mut Pass,
+        (pass, relief): (&mut Pass, &mut DiskRelief),
         now: Timestamp,
     ) -> Result<(), AdminError> {
         // In this order: rules from before a rename would miss the accounts under the new name.
         let range = AddressRange { after: pass.after.clone(), ..AddressRange::default() };
         let page = admin.quota_page(range).await?;
         let rules = self.rules.get(&*admin.directory).await?;
+        let legal_holds = self.legal_holds.get(&*admin.directory).await?;
         let clock = match rules.is_empty() {
             true => ExpiryClock::stop(&*admin.tables).await.map(|()| None)?,
             false => Some(ExpiryClock::advance(&*admin.tables, now).await?),
         };
+        // The other history may have legal holds.
+        let awaits_merge = has_unmerged_history(&*admin.directory).await?;
+        pass.expires_mail &= !awaits_merge;
+        let conditions = PageConditions {
+            now,
+            clock,
+            expires_mail: pass.expires_mail,
+            may_have_kept_mail: rules.keeps_deleted()
+                || may_have_kept_mail(&*admin.directory).await?,
+            full_disks: self.full_disks.clone(),
+            ration_bytes: relief.ration_bytes.into(),
+            disk_cutoff: relief.cutoff,
+        };
         // A shard may still enforce a default that has been removed.
-        let ever_had_defaults = self.versions.0.is_some();
-        let mut tasks: Vec<ShardTask<'_, Visited>> = Vec::new();
+        let ever_had_defaults = self.versions[0].is_some();
+        let mut visits = Vec::new();
         for record in &page.records {
             let has_own = record.quota_storage_bytes.is_some() || record.quota_messages.is_some();
-            let visit = Visit {
+            let has_legal_hold =
+                RetentionPolicy::owners(record).iter().any(|owner| legal_holds.contains(owner));
+            visits.push(Visit {
+                page: &conditions,
                 record,
                 limit: (has_own || ever_had_defaults).then(|| page.defaults.limit(record)),
-                ages: rules.ages(record),
-                clock: clock.as_ref().filter(|_| pass.expires_mail),
-                now,
-            };
-            tasks.push((record.shard, Box::pin(visit.run(admin))));
+                policy: RetentionPolicy { ages: rules.ages(record), has_legal_hold },
+                used_percent: None,
+                kept: RetentionState::default(),
+                oldest: None,
+                expiring: Vec::new(),
+            });
         }
-        let results = run_on_shards(tasks, VISIT_TIMEOUT).await;
-        for (record, result) in page.records.iter().zip(results) {
-            let (percent, result) = result.unwrap_or_else(|error| (None, Err(error)));
-            pass.summary.count(&record.address, percent.unwrap_or(0));
-            if let Err(error) = result {
-                pass.failed_accounts += 1;
-                (pass.first_failure).get_or_insert_with(|| format!("{}: {error}", record.address));
-            }
+        let results = run_visits(admin, &mut visits, !awaits_merge).await;
+        for (visit, result) in visits.iter().zip(results) {
+            pass.count(visit, result);
         }
+        relief.ration_bytes = conditions.ration_bytes.load(Ordering::Relaxed);
         pass.after = page.next;
         Ok(())
     }
 }
 
-impl Visit<'_> {
-    async fn run(self, admin: &RequestHandler) -> Result<Visited, AdminError> {
-        let record = self.record;
-        let is_staged = (record.address.local.as_str()).starts_with(RESTORE_STAGING_PREFIX);
-        let is_served = record.home.is_here() && !is_staged;
-        // Expiry comes first, as it may make a warning unnecessary.
-        let expired = match self.clock {
-            Some(clock) if is_served => {
-                admin.expire_mail(record, &self.ages, clock, self.now).await
-            }
-            _ => Ok(()),
-        };
-        let usage = match self.limit {
-            Some(limit) => admin.enforce_quota(record.id, limit).await?,
-            None => None,
-        };
-        let Some(usage) = usage.filter(|_| is_served) else {
-            return Ok((None, expired));
-        };
-        let warned = admin.warn_of_quota(record, &usage, self.now).await;
-        Ok((used_percent(&usage), expired.and(warned)))
+/// Checks all accounts, and then `cleans` them. The short timeout of the checks reveals a silent shard,
+/// whose accounts then have nothing to clean.
+async fn run_visits(
+    admin: &RequestHandler,
+    visits: &mut [Visit<'_>],
+    cleans: bool,
+) -> Vec<Result<(), AdminError>> {
+    let mut checks: Vec<ShardTask<'_, ()>> = Vec::new();
+    for visit in &mut *visits {
+        checks.push((visit.record.shard, Box::pin(visit.check(admin))));
+    }
+    let checked = run_on_shards(checks, CHECK_TIMEOUT).await;
+    if !cleans {
+        return checked;
+    }
+    let mut cleanings: Vec<ShardTask<'_, ()>> = Vec::new();
+    for visit in visits {
+        cleanings.push((visit.record.shard, Box::pin(visit.clean(admin))));
+    }
+    let cleaned = run_on_shards(cleanings, CLEAN_TIMEOUT).await;
+    checked.into_iter().zip(cleaned).map(|(checked, cleaned)| checked.and(cleaned)).collect()
+}
+
+impl Pass {
+    fn count(&mut self, visit: &Visit<'_>, result: Result<(), AdminError>) {
+        let user = &visit.record.address;
+        self.summary.count(user, visit.used_percent.unwrap_or(0));
+        self.summary.kept.count(user, &visit.kept);
+        self.oldest_kept = self.oldest_kept.into_iter().chain(visit.oldest).min();
+        if let Err(error) = result {
+            self.failed_accounts += 1;
+            self.first_failure.get_or_insert_with(|| format!("{user}: {error}"));
+        }
     }
 }
 

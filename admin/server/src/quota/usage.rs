@@ -17,7 +17,9 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address, Domain, ShardId};
 use tokio::time::timeout;
 
-use super::{ATTEMPTS_MAX, CONCURRENCY, contended, defaults::effective_quota};
+use super::{
+    ATTEMPTS_MAX, CONCURRENCY, contended, defaults::effective_quota, kept_use::may_have_kept_mail,
+};
 use crate::{
     account_names::named_account_info,
     listing::AddressRange,
@@ -65,10 +67,14 @@ impl RequestHandler {
         repairs: bool,
     ) -> Result<Vec<AccountWithUsage>, AdminError> {
         let names = self.display_names.get(&*self.directory).await?;
+        let repairs_retention = repairs && may_have_kept_mail(&*self.directory).await?;
         let mut reads: Vec<ShardTask<'_, Option<QuotaUsage>>> = Vec::new();
         for record in records {
             let (account, limit) = (record.id, defaults.limit(record));
             let read = async move {
+                if repairs_retention {
+                    self.follow_retention(record).await?;
+                }
                 match repairs {
                     true => self.enforce_quota(account, limit).await,
                     false => Ok(self.mailstore.quota(account).await?),
@@ -204,8 +210,11 @@ fn listed(
     let limit = defaults.limit(record);
     AccountWithUsage {
         account,
-        usage: usage
-            .map(|usage| AccountUsage { bytes: usage.storage_bytes, messages: usage.messages }),
+        usage: usage.map(|usage| AccountUsage {
+            bytes: usage.storage_bytes,
+            messages: usage.messages,
+            kept_bytes: None,
+        }),
         used_percent: usage.and_then(|usage| used_percent(&QuotaUsage { limit, ..usage })),
         usage_error,
     }

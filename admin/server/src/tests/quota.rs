@@ -1,5 +1,7 @@
 //! Default quotas, warnings and autoexpunge, with a sweep whose clock the test turns.
 
+mod kept_mail;
+
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{AdminRequest, Severity};
@@ -362,8 +364,10 @@ async fn a_failing_account_is_named_and_does_not_stop_the_others() {
 async fn an_interrupted_domain_rename_is_reported_and_expires_no_exempt_mail() {
     let mut site = Site::new().await;
     site.set("autoexpunge-set", json!({"trash_days": 1})).await;
-    let exempt = json!({"domain": "a.test", "trash_days": "none"});
+    let exempt = json!({"domain": "a.test", "trash_days": "none", "keep_deleted_days": 9});
     site.set("autoexpunge-set", exempt).await;
+    site.quota("apply", json!({})).await;
+    site.delete(ANN, "Sent", 1).await;
     site.append(ANN, "Trash", 1).await;
     site.append(BOB, "Trash", 1).await;
     // These records fill the first step, so it moves the exemption but no account.
@@ -392,6 +396,8 @@ async fn an_interrupted_domain_rename_is_reported_and_expires_no_exempt_mail() {
     site.run_hours(26).await;
     assert_eq!(site.count(ANN, "Trash").await, 1);
     assert_eq!(site.count(BOB, "Trash").await, 0);
+    site.delete(ANN, "Sent", 1).await;
+    assert_eq!(site.retention(ANN).await.messages, 2);
     site.ask(step).await;
     assert!(unfinished_renames(&site.store).await.is_empty());
     site.run_hours(2).await;

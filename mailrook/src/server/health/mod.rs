@@ -73,14 +73,15 @@ impl RunningServer {
             async {
                 let client = &store.as_ref()?.looking;
                 let hostname = self.config.read().hostname.clone();
-                let (restores, renames, holds, expiring, quarantine, apply, postmaster) = futures::join!(
+                let (restores, renames, holds, expiring, quarantine, apply, postmaster, held) = futures::join!(
                     unfinished_restores(client),
                     unfinished_renames(client),
                     sending_problems(client),
                     expiring_hold_problems(client),
                     quarantine_problem(client),
                     unfinished_apply(client),
-                    postmaster_problem(client, client, hostname),
+                    postmaster_problem(client, client, hostname.clone()),
+                    mailrook_admin_server::held_mail_problem(client, hostname),
                 );
                 Some(
                     [
@@ -91,6 +92,7 @@ impl RunningServer {
                         Vec::from_iter(quarantine),
                         Vec::from_iter(apply),
                         Vec::from_iter(postmaster),
+                        Vec::from_iter(held),
                     ]
                     .concat(),
                 )

@@ -59,6 +59,10 @@ const ADVICE: &[(&str, &str)] = &[
     ),
     ("*/autoexpunge", "set the age for Trash and Junk with `mailrook autoexpunge set`"),
     (
+        "*lazy_expunge lazy_expunge_*",
+        "keep deleted mail with `mailrook autoexpunge set --keep-deleted`",
+    ),
+    (
         "*mail_max_userip_connections",
         "see connections.per_user_max, which counts all addresses together",
     ),

@@ -1,5 +1,5 @@
-/** Default quotas, and the expiry of Trash and Junk. */
-import type { AutoexpungeInfo, DefaultQuotaInfo, LimitSetting } from "../../api-types.ts";
+/** Default quotas, the expiry of mail, and the time for which deleted mail is kept. */
+import type { AutoexpungeInfo, DefaultQuotaInfo, ExpiringMail, LimitSetting } from "../../api-types.ts";
 import {
   type Action,
   ActionButton,
@@ -21,6 +21,8 @@ import { Outcome } from "../parts/notices.tsx";
 import { parseScope, scopeField, scopeName, scopeOptions } from "../parts/scope.ts";
 
 const DAYS_PER_UNIT: Record<string, number> = { w: 7, y: 365 };
+/** Pages that a preview counts, which is about 6,000 accounts. */
+const PREVIEW_PAGES_MAX = 100;
 
 const QUOTA_COLUMNS: Column<DefaultQuotaInfo>[] = [
   { title: "Applies to", value: scopeName },
@@ -32,6 +34,8 @@ const EXPIRY_COLUMNS: Column<AutoexpungeInfo>[] = [
   { title: "Applies to", value: scopeName },
   { title: "Trash", value: (row) => ageText(row.trash_days) },
   { title: "Junk", value: (row) => ageText(row.junk_days) },
+  { title: "Other folders", value: (row) => ageText(row.other_days) },
+  { title: "Keep deleted mail", value: (row) => keptText(row.keep_deleted_days) },
 ];
 
 export function StoragePolicies() {
@@ -56,7 +60,7 @@ export function StoragePolicies() {
           {(reply) => (
             <Table
               label="Ages"
-              empty="Mail in Trash and Junk never expires."
+              empty="No mail expires, and no deleted mail is kept."
               columns={EXPIRY_COLUMNS}
               rows={reply.quota_reply.autoexpunge}
             />
@@ -120,6 +124,36 @@ function parseAge(text: string): LimitSetting | undefined {
   return Number(count) * (DAYS_PER_UNIT[unit] ?? 1);
 }
 
+function keptText(setting: LimitSetting | undefined): string {
+  return setting === "none" ? setting : limitText(setting, (days) => plural(days, "day"));
+}
+
+function parseKeptAge(text: string): LimitSetting | undefined {
+  if (text === "none") return text;
+  if (!/^(\d|default$|$)/.test(text)) throw new Error(`“${text}” is not a time such as 14d, “none” or “default”.`);
+  return parseAge(text);
+}
+
+/** Describes the mail that an age for the other folders would expire. */
+async function previewExpiry(scope: ReturnType<typeof parseScope>, other_days: LimitSetting): Promise<string> {
+  const pages: ExpiringMail[] = [];
+  let after: string | null | undefined;
+  do {
+    const reply = await call("quota/autoexpunge-preview", { ...scope, other_days, after });
+    pages.push(reply.quota_reply.autoexpunge_preview.expiring);
+    after = reply.quota_reply.autoexpunge_preview.next;
+  } while (after && pages.length < PREVIEW_PAGES_MAX);
+  const total = (field: keyof ExpiringMail) => pages.reduce((sum, page) => sum + page[field], 0);
+  return [
+    `Outside Trash and Junk, ${plural(total("messages"), "message")} (about ${formatSize(total("bytes"))})`,
+    `in ${plural(total("accounts"), "account")} would expire now.`,
+    total("uncounted_accounts") > 0 && `${plural(total("uncounted_accounts"), "account")} could not be counted.`,
+    after && `The accounts after ${after} are not counted: run the command with --dry-run for all.`,
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
 function setAutoexpunge(): Action {
   const hint = "An age such as 30d or 2w, “never” or “default”. Empty leaves it unchanged.";
   return {
@@ -128,25 +162,34 @@ function setAutoexpunge(): Action {
     fields: [
       { name: "trash", label: "Trash", optional: true, hint },
       { name: "junk", label: "Junk", optional: true, hint },
+      { name: "other", label: "Other folders", optional: true, hint },
+      { name: "kept", label: "Keep deleted mail", optional: true, hint: hint.replace("never", "none") },
       scopeField(),
     ],
     plan: (form) => {
-      const [scope, trash_days, junk_days] = [
-        parseScope(form.optional("scope")),
-        parseAge(form.text("trash")),
-        parseAge(form.text("junk")),
-      ];
-      if (!trash_days && !junk_days) throw new Error("Enter an age for Trash or Junk.");
+      const scope = parseScope(form.optional("scope"));
+      const [trash_days, junk_days, other_days] = ["trash", "junk", "other"].map((name) => parseAge(form.text(name)));
+      const keep_deleted_days = parseKeptAge(form.text("kept"));
+      const ages = { trash_days, junk_days, other_days, keep_deleted_days };
+      if (!Object.values(ages).some(Boolean)) throw new Error("Enter at least one age.");
       return plan({
-        effect: `Sets the expiry for ${scopeName(scope)}: Trash ${ageText(trash_days)}, Junk ${ageText(junk_days)}. Older mail is deleted permanently, starting now.`,
+        effect: `Sets the expiry for ${scopeName(scope)}: Trash ${ageText(trash_days)}, Junk ${ageText(junk_days)}, other folders ${ageText(other_days)}. Keep deleted mail: ${keptText(keep_deleted_days)}. Older mail is deleted, starting now.`,
         command: [
           "autoexpunge",
           "set",
           scopeOptions(scope),
           option("--trash", form.text("trash")),
           option("--junk", form.text("junk")),
+          option("--other", form.text("other")),
+          option("--keep-deleted", form.text("kept")),
         ],
-        run: () => call("quota/autoexpunge-set", { ...scope, trash_days, junk_days }),
+        dryRun:
+          other_days && other_days !== "none" ? async () => <p>{await previewExpiry(scope, other_days)}</p> : undefined,
+        run: async () => {
+          await call("quota/autoexpunge-set", { ...scope, ...ages });
+          // One page covers a small site at once. The server reaches the other accounts by itself.
+          if (keep_deleted_days && !scope.account) await call("quota/apply", { domain: scope.domain });
+        },
       });
     },
   };
