@@ -109,9 +109,18 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     assert_eq!(code, 0, "{printed}{said}");
     assert!(said.contains("waits five minutes"), "{said}");
     assert!(printed.starts_with("Deleted mail was erased on n1, n2, n3."), "{printed}");
+    assert!(printed.contains("--keep-deleted none"), "{printed}");
     ok(&mut imap, "STORE 1:2 +FLAGS (\\Deleted)");
     ok(&mut imap, "EXPUNGE");
     drop(imap);
+    // A new site keeps the messages, until the setting ends that.
+    let kept_bytes = || {
+        node.json(&["quota", "show", "--account", USER, "--json"]).unwrap()["usage"]["kept_bytes"]
+            .clone()
+    };
+    wait_until(TIMEOUT, "kept mail", || kept_bytes().is_u64()).unwrap();
+    node.done(&["autoexpunge", "set", "--keep-deleted", "none", "--yes"]);
+    wait_until(TIMEOUT, "its end", || kept_bytes().is_null()).unwrap();
 
     machines.nodes[2].stop();
     let (code, printed, _) = machines.nodes[0].run(&["erase-deleted", "--no-wait"]);

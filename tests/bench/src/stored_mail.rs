@@ -81,6 +81,8 @@ pub(crate) fn written_bytes(cluster: &Cluster) -> io::Result<u64> {
 
 /// Deletes every tenth message, so that every blob file has garbage.
 pub(crate) fn delete_a_tenth(cluster: &Cluster) -> io::Result<()> {
+    // Kept mail is no garbage.
+    cluster.member(0).ask(&["autoexpunge", "set", "--keep-deleted", "none", "--yes"], "")?;
     for account in 0..cluster.accounts().len() {
         let mut imap = cluster.imap(0, account)?;
         let messages = imap.ok("SELECT INBOX")?.exists().unwrap_or(0);

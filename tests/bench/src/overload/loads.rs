@@ -171,10 +171,10 @@ struct Drafts {
 impl Load for Drafts {
     fn run(&mut self, site: &Site) -> io::Result<Tally> {
         let (started, mut imap) = (Instant::now(), site.imap(&self.user)?);
-        imap.ok("SELECT INBOX")?;
+        imap.ok("SELECT Drafts")?;
         for number in (0..self.saves).take_while(|_| started.elapsed() < site.timeout) {
             let draft = self.mail.message(number);
-            let saved = self.answers.record(|| imap.append("INBOX", "\\Deleted", &draft));
+            let saved = self.answers.record(|| imap.append("Drafts", "\\Deleted", &draft));
             if self.answers.unanswered > 0 || imap.command("EXPUNGE").is_err() {
                 break;
             }
@@ -187,7 +187,7 @@ impl Load for Drafts {
 
     fn verify(&self, site: &Site) -> io::Result<Mismatches> {
         // Not `settled_imap`: the disks may be too full for its write.
-        let next_uid = status_item(&mut site.imap(&self.user)?, "INBOX", "UIDNEXT")?;
+        let next_uid = status_item(&mut site.imap(&self.user)?, "Drafts", "UIDNEXT")?;
         Ok(Mismatches::of(&self.answers, next_uid - 1))
     }
 }

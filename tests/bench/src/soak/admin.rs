@@ -71,6 +71,8 @@ pub(super) fn begin(run: &Run, cluster: &Cluster) -> io::Result<Problems> {
     let metrics = health::get(cluster.member(0), "/metrics")?;
     let limit = format!("mailrook_memory_limit_bytes {}", run.options.limit_bytes);
     ensure(metrics.contains(&limit), format!("the metrics lack `{limit}`"))?;
+    // A run is shorter than the time for which mail is kept, so its disks would only grow.
+    ask(run, cluster.member(0), &["autoexpunge", "set", "--keep-deleted", "none", "--yes"])?;
     let known = problems(cluster)?;
     for problem in known.values() {
         run.recorder.report(format!("problem of the empty cluster: {problem}"));
