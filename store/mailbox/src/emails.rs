@@ -28,6 +28,10 @@ use crate::{
 /// Maximum number of history records of removed emails. Unit tests use a smaller limit.
 const HISTORY_MAX: u32 = if cfg!(test) { 16 } else { REMOVED_EMAIL_RECORDS_MAX };
 
+/// Version of a mailbox's tombstone with which earlier expunges are purged first, each with its own
+/// note, instead of as a part of the deletion.
+pub(crate) const DELETED_AFTER_EXPUNGES: u8 = 3;
+
 /// Copy of an email in a mailbox.
 #[derive(Clone, Debug)]
 pub(crate) struct EmailCopy {
@@ -243,12 +247,13 @@ pub(crate) fn deleted_mailboxes(
 }
 
 /// Encodes the tombstone of a mailbox that was deleted at `modseq`. The MODSEQ is included only for
-/// accounts with an email index.
+/// accounts with an email index, or that have ever kept mail.
 pub(crate) fn deletion_mark(account: &AccountEdit<'_>, modseq: ModSeq) -> Vec<u8> {
-    if account.record.emails.is_none() {
-        return PRESENT.to_vec();
-    }
-    let mut mark = vec![2];
+    let mut mark = match (account.record.kept.is_used(), &account.record.emails) {
+        (true, _) => vec![DELETED_AFTER_EXPUNGES],
+        (false, Some(_)) => vec![2],
+        (false, None) => return PRESENT.to_vec(),
+    };
     mark.extend_from_slice(&modseq.0.to_le_bytes());
     mark
 }

@@ -38,8 +38,8 @@
 //! | Index | `10` account `1f` version | ID of the card whose last change has this version |
 //! | Index | `10` account `20` version | ID of the card that was destroyed at this version |
 //! | Index | `10` account `21` message | folder that the message has left, and its UID if it is kept |
-//! | Index | `10` account `22` mailbox | state of the mailbox when the messages left it that are still to be purged |
-//! | Index | `10` account `23` mailbox | name that the mailbox had before it was moved into the trash |
+//! | Index | `10` account `22` mailbox modseq | state of the mailbox at a removal that is still to be purged |
+//! | Index | `10` account `23` mailbox | name of the mailbox, now and before it was moved into the trash |
 //! | Index | `10` account `24` mailbox hash | body that an administrator has removed, under the mailbox of the kept mail |
 //! | Detail | `10` account `01` message | envelope, structure, prefix |
 //! | Detail | `10` account `02` message | search signature |
@@ -135,7 +135,7 @@ pub(crate) mod account_table {
     pub(crate) const DESTROYED_CARD: u8 = 0x20;
     pub(crate) const REMOVAL: u8 = 0x21;
     pub(crate) const PURGE_NOTE: u8 = 0x22;
-    pub(crate) const FORMER_NAME: u8 = 0x23;
+    pub(crate) const FOLDER_NAMES: u8 = 0x23;
     pub(crate) const REMOVED_BODY: u8 = 0x24;
 }
 
@@ -255,6 +255,11 @@ pub(crate) fn message(account: AccountId, message: u64) -> Vec<u8> {
 /// Key of the record of the mailboxes that a message has left.
 pub(crate) fn removal(account: AccountId, message: u64) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::REMOVAL).u64(message).0
+}
+
+/// Key of the note on the messages that left a mailbox at `modseq`.
+pub(crate) fn purge_note(account: AccountId, mailbox: MailboxId, modseq: u64) -> Vec<u8> {
+    from_modseq(account, account_table::PURGE_NOTE, mailbox, modseq)
 }
 
 /// Key of the mark on a body that an administrator has removed.

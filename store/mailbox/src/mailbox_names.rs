@@ -217,14 +217,13 @@ pub(crate) fn delete(
     account.record.messages -= record.messages;
     account.record.storage_bytes -= record.size_bytes;
     account.record.special_uses.retain(|(_, used_by)| *used_by != id);
-    let is_kept = kept::folders::note_removal(account, id, record.special_use)?;
+    kept::folders::note_removal(account, id, record.special_use)?;
     let keys = [
-        Some(key::name(account.id, name)),
-        Some(key::mailbox_entry(account.id, account_table::MAILBOX, id)),
-        // The purge needs the keywords of kept mail, and deletes them afterwards.
-        (!is_kept).then(|| key::mailbox_entry(account.id, account_table::KEYWORDS, id)),
+        key::name(account.id, name),
+        key::mailbox_entry(account.id, account_table::MAILBOX, id),
+        key::mailbox_entry(account.id, account_table::KEYWORDS, id),
     ];
-    for key in keys.into_iter().flatten() {
+    for key in keys {
         if let Some(stored) = account.get(&key)? {
             account.delete(key, &stored);
         }

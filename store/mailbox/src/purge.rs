@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError, StateView, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView, StateView, prefix_end};
 use mailrook_types::{AccountId, MailboxId, ModSeq};
 
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
     limits::PURGED_MESSAGES_PER_TICK,
     mailbox_edit::{mailbox_key_range, remove_from_changed_index},
     mailbox_reader::MailboxReader,
-    record::{DeduplicationRecord, IndexRecord, PRESENT},
+    record::{DeduplicationRecord, IndexRecord, PRESENT, ShardRecord},
     scan::{first_key_values, scan, scan_prefix},
     transaction::{AccountEdit, ShardTransaction},
     uid_bitmap::UidBitmap,
@@ -37,6 +37,14 @@ pub(crate) fn purge_some(tx: &mut ShardTransaction<'_>, messages: u32) -> Result
         account.commit();
     }
     Ok(())
+}
+
+/// Counts the shard's mailboxes that have expunged messages or other records left to purge.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn mailboxes_awaiting_purge(view: &dyn ReadView) -> Result<u64, KvError> {
+    Ok(ShardRecord::read(view)?.mailboxes_to_purge)
 }
 
 /// Completes an account's purges in a copy of its shard, so that all its kept mail can be listed.
@@ -123,16 +131,21 @@ fn purge_from_mailbox(
     cursor: &mut Vec<u8>,
 ) -> Result<u32, KvError> {
     let marker = key::mailbox_entry(account.id, account_table::DELETED_MAILBOX, mailbox);
-    if let Some(stored) = account.get(&marker)? {
-        return purge_deleted_mailbox(account, mailbox, messages, marker, &stored);
-    }
+    let deletion = account.get(&marker)?;
     let (start, end) = mailbox_key_range(account, account_table::PURGE, mailbox);
     if !cursor.starts_with(&start) {
         *cursor = start;
     }
-    let Some((key, stored)) = first_key_values(account.view.as_read_view(), cursor, &end, 1)?.pop()
-    else {
-        kept::folders::forget_removal(account, mailbox)?;
+    let mut expunges = match deletion.as_deref() {
+        None | Some([emails::DELETED_AFTER_EXPUNGES, ..]) => {
+            first_key_values(account.view.as_read_view(), cursor, &end, 2)?.into_iter()
+        }
+        Some(_) => Vec::new().into_iter(),
+    };
+    let Some((key, stored)) = expunges.next() else {
+        if let Some(stored) = deletion {
+            return purge_deleted_mailbox(account, mailbox, messages, marker, &stored);
+        }
         account.finish_purge(mailbox);
         return Ok(1);
     };
@@ -142,6 +155,10 @@ fn purge_from_mailbox(
     let reaped = purge_messages(account, mailbox, (modseq, block), &now)?;
     if later.is_empty() {
         account.delete(key, &stored);
+        let next = expunges.next().map(|(key, _)| key::modseq_and_block(&key)).transpose()?;
+        if next.is_none_or(|(next_modseq, _)| next_modseq != modseq) {
+            kept::folders::forget_removal(account, mailbox, modseq)?;
+        }
     } else {
         let key = key::by_modseq(account.id, account_table::PURGE, mailbox, modseq, block);
         account.put(key, Some(&stored), later.encode());
@@ -166,7 +183,7 @@ fn purge_messages(
     let count = entries.len() as u32;
     let first = entries.first().map_or(0, |(uid, ..)| *uid);
     let mut removed = Vec::with_capacity(entries.len());
-    let mut step = PurgeStep::begin(account, mailbox)?;
+    let mut step = PurgeStep::begin(account, mailbox, modseq)?;
     for (uid, stored, entry) in entries {
         by_modseq.entry(entry.modseq).or_insert(UidBitmap::EMPTY).insert(uid);
         account.delete(key::index(account.id, mailbox, uid), &stored);
@@ -176,7 +193,7 @@ fn purge_messages(
                 account.delete(key, &stored);
             }
         }
-        removed.push(step.release(account, (uid, &entry), modseq)?);
+        removed.push(step.release(account, uid, &entry)?);
     }
     step.commit(account);
     emails::note_removed(account, modseq, (mailbox, first), removed)?;
@@ -199,11 +216,11 @@ fn purge_deleted_mailbox(
         let first = entries.first().map_or(Ok(0), |(key, _)| key::last_u32(key))?;
         let mut removed = Vec::with_capacity(entries.len());
         let modseq = emails::modseq_of_deletion(marker_value)?;
-        let mut step = PurgeStep::begin(account, mailbox)?;
+        let mut step = PurgeStep::begin(account, mailbox, modseq)?;
         for (key, stored) in entries {
             let (uid, entry) = (key::last_u32(&key)?, IndexRecord::decode(&stored)?);
             account.delete(key, &stored);
-            removed.push(step.release(account, (uid, &entry), modseq)?);
+            removed.push(step.release(account, uid, &entry)?);
         }
         step.commit(account);
         emails::note_removed(account, modseq, (mailbox, first), removed)?;
@@ -218,9 +235,8 @@ fn purge_deleted_mailbox(
         account_table::ANNOTATION,
         account_table::UIDL,
         account_table::ORIGIN,
-        account_table::KEYWORDS,
         account_table::PURGE_NOTE,
-        account_table::FORMER_NAME,
+        account_table::FOLDER_NAMES,
         account_table::REMOVED_BODY,
     ] {
         let (start, end) = mailbox_key_range(account, table, mailbox);

@@ -30,7 +30,7 @@ pub(crate) use fixed_layout::{
     BlockRecord, DeduplicationRecord, DetailRecord, IndexRecord, NameHistory, NameRecord,
 };
 pub(crate) use message_record::{EmailFields, MessageRecord};
-pub(crate) use retention::{AccountRetention, FormerName, PurgeNote, RemovalRecord};
+pub(crate) use retention::{AccountRetention, FolderNames, PurgeNote, RemovalRecord, RemovedBody};
 
 /// Implements `encode` and `decode` for records that have only one version so far.
 macro_rules! versioned {
@@ -605,7 +605,7 @@ mod tests {
             let _ = (AnnotationRecord::decode(&bytes), AnnotationUsage::decode(&bytes), AclUsage::decode(&bytes));
             let _ = (ThreadRecord::decode(&bytes), RemovedEmails::decode(&bytes), DeletedMailboxes::decode(&bytes));
             let _ = (UidlRecord::decode(&bytes), OriginRecord::decode(&bytes));
-            let _ = (FormerName::decode(&bytes), PurgeNote::decode(&bytes), RemovalRecord::decode(&bytes));
+            let _ = (FolderNames::decode(&bytes), PurgeNote::decode(&bytes), RemovalRecord::decode(&bytes), RemovedBody::decode(&bytes));
             let _ = (SlotRecord::decode(&bytes), SlotRecordsGuard::decode(&bytes), MaildropLockRecord::decode(&bytes));
         }
     }

@@ -24,16 +24,16 @@ pub(crate) fn apply(
     append: &AppendBatch,
     freed: FreedQuota,
 ) -> HandlerResult<AccountOperationReply> {
-    apply_with_uids(account, append, freed, &UidSet::new())
+    apply_with_uids(account, append, freed, None)
 }
 
 /// Appends messages with the given UIDs, provided that there is one per message and the mailbox has
-/// not assigned any of them.
+/// not assigned any of them. Only a restore gives UIDs, and only it may add kept mail.
 pub(crate) fn apply_with_uids(
     account: &mut AccountEdit<'_>,
     append: &AppendBatch,
     freed: FreedQuota,
-    wanted: &UidSet,
+    wanted: Option<&UidSet>,
 ) -> HandlerResult<AccountOperationReply> {
     let reply = add_messages(account, append, freed, wanted);
     for new in &append.messages {
@@ -59,12 +59,14 @@ fn add_messages(
     account: &mut AccountEdit<'_>,
     append: &AppendBatch,
     freed: FreedQuota,
-    wanted: &UidSet,
+    wanted: Option<&UidSet>,
 ) -> HandlerResult<AccountOperationReply> {
     body_repair::repair_if_requested(account.view, account.now, append)?;
-    if let MailboxRef::Kept { folder, is_draft } = &append.mailbox {
+    if let (MailboxRef::Kept { folder, is_draft }, Some(_)) = (&append.mailbox, wanted) {
         return super::retention::add(account, &append.messages, (folder, *is_draft));
     }
+    let none = UidSet::new();
+    let wanted = wanted.unwrap_or(&none);
     let mut mailbox = mailbox_names::open_mailbox(account, &append.mailbox)?;
     let count = append.messages.len() as u64;
     mailbox.make_room(count)?;
@@ -115,7 +117,7 @@ pub(crate) fn apply_uploaded(
     digests: &[[u8; 32]],
     freed: FreedQuota,
 ) -> HandlerResult<AccountOperationReply> {
-    apply_uploaded_with_uids(account, upload, digests, freed, &UidSet::new())
+    apply_uploaded_with_uids(account, upload, digests, freed, None)
 }
 
 /// Appends messages that were uploaded before, as [`apply_with_uids`] does.
@@ -124,7 +126,7 @@ pub(crate) fn apply_uploaded_with_uids(
     upload: UploadId,
     digests: &[[u8; 32]],
     freed: FreedQuota,
-    wanted: &UidSet,
+    wanted: Option<&UidSet>,
 ) -> HandlerResult<AccountOperationReply> {
     let batch = read_uploaded_batch(account, upload, digests)?;
     let reply = apply_with_uids(account, &batch, freed, wanted)?;

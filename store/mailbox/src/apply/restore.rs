@@ -34,10 +34,10 @@ pub(crate) fn add_messages(
     let freed = FreedQuota::default();
     match messages {
         ReplacementMessage::Carried(append) => {
-            append::apply_with_uids(account, append, freed, uids)
+            append::apply_with_uids(account, append, freed, Some(uids))
         }
         ReplacementMessage::Uploaded { upload, digests } => {
-            append::apply_uploaded_with_uids(account, *upload, digests, freed, uids)
+            append::apply_uploaded_with_uids(account, *upload, digests, freed, Some(uids))
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     limits::KEPT_MESSAGES_MAX,
     mailbox_edit::MailboxEdit,
     message, purge,
-    record::{DetailRecord, IndexRecord, PRESENT, RemovalRecord},
+    record::{DetailRecord, IndexRecord, PurgeNote, RemovalRecord, RemovedBody},
     replay::CLEANED_UNTIL_MS,
     transaction::{AccountEdit, HandlerResult, split_refusal},
 };
@@ -63,6 +63,13 @@ pub(crate) fn add(
         message_size(&new.body, &new.prefix)?;
         body::require_body(account.view, account.now, &new.body)?;
     }
+    let note = PurgeNote {
+        folder: FormerFolder { mailbox: None, name: name.clone(), acl: Vec::new() },
+        is_trash: false,
+        is_drafts: is_draft,
+        has_legal_hold: account.record.kept.retention.has_legal_hold,
+        keywords: Vec::new(),
+    };
     let mut kept = KeptMailEdit::default();
     for (uid, new) in (first..end).zip(messages) {
         let entry = IndexRecord {
@@ -75,13 +82,8 @@ pub(crate) fn add(
             message: message::create(account, &new.body, &new.prefix, (KEPT_MAILBOX_ID, uid))?,
             keywords: Vec::new(),
         };
-        let removal = RemovalRecord {
-            folder: FormerFolder { mailbox: None, name: name.clone(), acl: Vec::new() },
-            folder_rank: (true, 0),
-            last_removal: (0, !is_draft),
-            uid: None,
-            keywords: new.flags.keywords.clone(),
-        };
+        let mut removal = RemovalRecord::new(Some(&note), (KEPT_MAILBOX_ID, 0), &entry);
+        removal.last.flags.keywords.clone_from(&new.flags.keywords);
         kept.add(account, &entry, (removal, None))?;
     }
     kept.commit(account);
@@ -113,7 +115,8 @@ fn restore(
     let mut entries = Vec::with_capacity(found.len());
     for (uid, stored) in (target.record.uid_next..).zip(&found) {
         // A mailbox without room for the keywords still gets the message.
-        let keywords = split_refusal(target.keyword_numbers(account, &stored.removal.keywords))?;
+        let names = &stored.removal.last.flags.keywords;
+        let keywords = split_refusal(target.keyword_numbers(account, names))?;
         entries.push(IndexRecord {
             saved_ms: account.now,
             message: recreate(account, &stored.entry, (to, uid))?,
@@ -157,7 +160,7 @@ fn mark_removed(account: &mut AccountEdit<'_>, bodies: &[BlobHash]) -> HandlerRe
     for body in bodies {
         let key = key::removed_body(account.id, body);
         if account.get(&key)?.is_none() {
-            account.put(key, None, PRESENT.to_vec());
+            account.put(key, None, RemovedBody(account.record.modseq.0).encode());
             account.record.kept.has_removals = true;
             marked += 1;
         }

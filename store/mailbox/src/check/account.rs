@@ -166,7 +166,7 @@ fn known_mailboxes(
         account_table::UIDL,
         account_table::ORIGIN,
         account_table::PURGE_NOTE,
-        account_table::FORMER_NAME,
+        account_table::FOLDER_NAMES,
         account_table::REMOVED_BODY,
     ] {
         let prefix = key::account_table_prefix(id, table);

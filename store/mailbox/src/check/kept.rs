@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_kv::{KeySpace, KvError};
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, MailboxId};
 
 use super::{InvariantCheck, account::Totals};
 use crate::{
@@ -50,6 +50,7 @@ pub(super) fn check(
     if !record.is_live() {
         return Ok(());
     }
+    check_notes(check, id)?;
     let mut stored = BTreeMap::new();
     for (key, value) in of_kept(account_table::BLOCK)? {
         stored.insert(key::last_u32(&key)?, BlockRecord::decode(&value)?);
@@ -58,5 +59,20 @@ pub(super) fn check(
     let is_consistent =
         stored == blocks && listed == entries && sums == (record.kept.messages, record.kept.bytes);
     check.expect(is_consistent, || format!("{id} has records of kept mail that disagree"));
+    Ok(())
+}
+
+/// Checks that each note belongs to a removal that is still to be purged.
+fn check_notes(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(), KvError> {
+    let (view, prefix) = (check.view, key::account_table_prefix(id, account_table::PURGE_NOTE));
+    for (key, _) in all_key_values(view, KeySpace::Index, &prefix)? {
+        let (mailbox, modseq) = key::two_u64(&key[prefix.len()..])?;
+        let mailbox = MailboxId(mailbox);
+        let expunges = key::from_modseq(id, account_table::PURGE, mailbox, modseq);
+        let deletion = key::mailbox_entry(id, account_table::DELETED_MAILBOX, mailbox);
+        let is_pending = !all_key_values(view, KeySpace::Index, &expunges)?.is_empty()
+            || view.get(KeySpace::Index, &deletion)?.is_some();
+        check.expect(is_pending, || format!("{id} {mailbox} has a stale note at {modseq}"));
+    }
     Ok(())
 }

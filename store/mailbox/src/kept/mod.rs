@@ -5,6 +5,8 @@
 //! on the progress of a purge.
 
 pub(crate) mod folders;
+#[cfg(test)]
+mod formats;
 pub(crate) mod purge;
 #[cfg(test)]
 mod tests;
@@ -12,7 +14,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
-use mailrook_types::{AccountId, BlobHash, SystemFlags};
+use mailrook_types::{AccountId, BlobHash};
 
 use crate::{
     KEPT_MAILBOX_ID, KeptKind,
@@ -20,7 +22,7 @@ use crate::{
     key::{self, account_table},
     mailbox_edit::BlockEdit,
     message::MessageEdit,
-    record::{AccountRecord, AccountRetention, IndexRecord, PRESENT, RemovalRecord},
+    record::{AccountRecord, AccountRetention, IndexRecord, PRESENT, RemovalRecord, RemovedBody},
     transaction::AccountEdit,
     uid_bitmap::{UidBitmap, block_of},
 };
@@ -60,7 +62,7 @@ impl KeptMailEdit {
         let uid = kept.last_uid;
         let entry = IndexRecord {
             modseq: 0,
-            system: SystemFlags::from_bits(entry.system.bits() & !SystemFlags::DELETED.bits()),
+            system: removal.last.flags.system,
             saved_ms: account.now,
             keywords: Vec::new(),
             ..*entry
@@ -129,16 +131,28 @@ impl StoredKeptMessage {
 /// Tells how a message with this history and body was deleted.
 pub(crate) fn kind(
     view: &dyn ReadView,
-    (account, record): (AccountId, &AccountRecord),
+    account: (AccountId, &AccountRecord),
     removal: &RemovalRecord,
     body: &BlobHash,
 ) -> Result<KeptKind, KvError> {
-    if record.kept.has_removals
-        && view.get(KeySpace::Index, &key::removed_body(account, body))?.is_some()
-    {
-        return Ok(KeptKind::Removed);
+    Ok(match removed_body(view, account, body)? {
+        Some(_) => KeptKind::Removed,
+        None if removal.last.is_draft => KeptKind::Draft,
+        None => KeptKind::Deleted,
+    })
+}
+
+/// Reads the mark on a body, if an administrator has removed it.
+fn removed_body(
+    view: &dyn ReadView,
+    (account, record): (AccountId, &AccountRecord),
+    body: &BlobHash,
+) -> Result<Option<RemovedBody>, KvError> {
+    if !record.kept.has_removals {
+        return Ok(None);
     }
-    Ok(if removal.is_draft() { KeptKind::Draft } else { KeptKind::Deleted })
+    let stored = view.get(KeySpace::Index, &key::removed_body(account, body))?;
+    Ok(stored.map(|stored| RemovedBody::decode(&stored)).transpose()?)
 }
 
 /// Ends the retention of an account that is being removed, and queues its kept mail for purging.
