@@ -23,6 +23,7 @@ use mailrook_types::{AccountId, BlobHash};
 
 use crate::{
     AccountMoveStage,
+    apply::rewind_time::has_rewound,
     digest_check::VIOLATIONS_MAX,
     key::{self, ExpiringEntry},
     record::{AccountRecord, ShardRecord},
@@ -90,7 +91,11 @@ impl InvariantCheck<'_> {
             waiting: BTreeSet::new(),
             moved: BTreeSet::new(),
             pending: BTreeSet::new(),
-            swept_to_ms: ShardRecord::read(view)?.expired_until_ms,
+            // A rewind lowers the record's time below entries that were already postponed.
+            swept_to_ms: match has_rewound(view)? {
+                true => i64::MAX,
+                false => ShardRecord::read(view)?.expired_until_ms,
+            },
             on_their_way: BTreeSet::new(),
         })
     }
