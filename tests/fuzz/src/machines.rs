@@ -14,11 +14,12 @@ use mailrook_store_api::{
     shard::{
         AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
         BodySource, DeduplicationKey, DeliverCommand, DeliverCommandRecipient,
-        DeliveryAckConfirmation, EmailUpdate, MailboxChangeCursor, MailboxRef, MailboxesUpdate,
-        MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MovedTableEntry, NewMailbox,
-        NewMessage, NewMessageBody, QuotaLimit, ShardCommand, ShardQuery, SharedTableCommand,
-        SharedTableId, SharedTableOp, SlotMoveCommand, SlotMoveStep, UploadChunkCommand,
-        slot_of_table_key,
+        DeliveryAckConfirmation, EmailUpdate, KEPT_MAILBOX_ID, MailboxChangeCursor, MailboxRef,
+        MailboxesUpdate, MaildropLockAction, MaildropLockCommand, MaildropLockHolder,
+        MovedTableEntry, NewMailbox, NewMessage, NewMessageBody, QuotaLimit, ReplacementMessage,
+        Retention, RetentionOperation, RetentionQuery, ShardCommand, ShardQuery,
+        SharedTableCommand, SharedTableId, SharedTableOp, SlotMoveCommand, SlotMoveStep,
+        UploadChunkCommand, slot_of_table_key,
     },
 };
 use mailrook_types::{
@@ -308,7 +309,12 @@ fn email_update(choices: &mut Choices<'_>) -> EmailUpdate {
 }
 
 fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
-    match choices.below(26) {
+    match choices.below(29) {
+        26 | 27 => AccountOperation::Retention(retention_operation(choices)),
+        28 => AccountOperation::RestoreMessages {
+            messages: ReplacementMessage::Carried(append_batch(choices)),
+            uids: uids(choices),
+        },
         25 => AccountOperation::UpdateEmailsWithTrashRoom(
             (0..choices.below(3)).map(|_| email_update(choices)).collect(),
         ),
@@ -362,17 +368,7 @@ fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
         2 => AccountOperation::DeleteMailbox(name(choices)),
         3 => AccountOperation::RenameMailbox { from: name(choices), to: name(choices) },
         4 => AccountOperation::Subscribe { name: name(choices), subscribed: choices.flag() },
-        5..=7 => AccountOperation::Append(AppendBatch {
-            mailbox: mailbox_ref(choices),
-            messages: (0..=choices.below(3))
-                .map(|_| NewMessage {
-                    body: body(choices),
-                    prefix: choices.bytes(20).to_vec(),
-                    internal_date: Timestamp(choices.size() as i64),
-                    flags: flags(choices),
-                })
-                .collect(),
-        }),
+        5..=7 => AccountOperation::Append(append_batch(choices)),
         8 | 9 => AccountOperation::StoreFlags {
             mailbox: mailbox_id(choices),
             uids: uids(choices),
@@ -396,10 +392,48 @@ fn change(choices: &mut Choices<'_>, now: i64) -> AccountOperation {
             digests: vec![[choices.byte(); 32]; choices.below(60)],
         },
         _ if choices.below(8) == 0 => AccountOperation::Account(AccountAdminOperation::Delete),
-        _ => AccountOperation::Account(AccountAdminOperation::Create {
-            mailboxes: vec![new_mailbox(choices)],
-            quota: QuotaLimit { storage_bytes: Some(now as u64), messages: None },
-        }),
+        _ => AccountOperation::Account(AccountAdminOperation::create(
+            vec![new_mailbox(choices)],
+            QuotaLimit { storage_bytes: Some(now as u64), messages: None },
+            retention(choices),
+        )),
+    }
+}
+
+fn append_batch(choices: &mut Choices<'_>) -> AppendBatch {
+    AppendBatch {
+        mailbox: mailbox_ref(choices),
+        messages: (0..=choices.below(3))
+            .map(|_| NewMessage {
+                body: body(choices),
+                prefix: choices.bytes(20).to_vec(),
+                internal_date: Timestamp(choices.size() as i64),
+                flags: flags(choices),
+            })
+            .collect(),
+    }
+}
+
+fn retention(choices: &mut Choices<'_>) -> Retention {
+    Retention {
+        keeps_deleted: choices.below(4) > 0,
+        has_legal_hold: choices.flag(),
+        excess_bytes: if choices.below(8) == 0 { choices.size() } else { 0 },
+    }
+}
+
+fn retention_operation(choices: &mut Choices<'_>) -> RetentionOperation {
+    let ids = |choices: &mut Choices<'_>| -> Vec<_> {
+        (0..choices.below(6)).map(|_| MessageId(choices.below(9) as u64)).collect()
+    };
+    match choices.below(6) {
+        0 => RetentionOperation::Restore { messages: ids(choices), to: mailbox_id(choices) },
+        1 => RetentionOperation::End(ids(choices)),
+        2 => RetentionOperation::MarkRemoved(vec![messages()[choices.below(3)].hash()]),
+        _ => RetentionOperation::Set {
+            retention: retention(choices),
+            version: choices.pick(&[0, 0, 1, 2]),
+        },
     }
 }
 
@@ -482,14 +516,14 @@ fn name(choices: &mut Choices<'_>) -> MailboxName {
 
 fn mailbox_id(choices: &mut Choices<'_>) -> MailboxId {
     // Usually INBOX, which has the first ID.
-    MailboxId(choices.pick(&[1, 1, 1, 1, 2, 3, 4, 0]))
+    MailboxId(choices.pick(&[1, 1, 1, 1, 2, 3, 4, 0, KEPT_MAILBOX_ID.0]))
 }
 
 fn mailbox_ref(choices: &mut Choices<'_>) -> MailboxRef {
-    if choices.flag() {
-        MailboxRef::Name(name(choices))
-    } else {
-        MailboxRef::Id(mailbox_id(choices))
+    match choices.below(9) {
+        0..=3 => MailboxRef::Id(mailbox_id(choices)),
+        4..=7 => MailboxRef::Name(name(choices)),
+        _ => MailboxRef::Kept { folder: name(choices), is_draft: choices.flag() },
     }
 }
 
@@ -549,7 +583,17 @@ fn query(choices: &mut Choices<'_>) -> ShardQuery {
     let account = AccountId(choices.below(4) as u64);
     let mailbox = mailbox_id(choices);
     let limit = choices.size() as u32;
-    match choices.below(21) {
+    match choices.below(22) {
+        21 => ShardQuery::Retention {
+            account,
+            query: match choices.below(3) {
+                0 => RetentionQuery::State,
+                1 => RetentionQuery::Messages { uids: uids(choices), limit },
+                _ => {
+                    RetentionQuery::Removed { after: choices.flag().then(|| messages()[0].hash()) }
+                }
+            },
+        },
         0 => ShardQuery::Mailboxes { account },
         1 => ShardQuery::Status { account, mailbox: mailbox_ref(choices) },
         2 => ShardQuery::Uids { account, mailbox },

@@ -11,7 +11,8 @@ use mailrook_store_api::{
         AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
         BodySource, JobEdit, JobSelection, MailboxChangeCursor, MailboxRef, MaildropLockAction,
         MaildropLockCommand, MaildropLockHolder, NewMailbox, NewMessage, QueueCommand, QuotaLimit,
-        ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+        Retention, RetentionOperation, RetentionQuery, ShardAnswer, ShardCommand, ShardQuery,
+        ShardReply,
     },
 };
 use mailrook_types::{
@@ -139,6 +140,18 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
                 }],
             },
         ),
+        account(
+            7,
+            AccountOperation::Retention(RetentionOperation::Set {
+                retention: Retention { keeps_deleted: true, has_legal_hold: true, excess_bytes: 1 },
+                version: 0,
+            }),
+        ),
+        ShardQuery::Retention {
+            account: AccountId(1),
+            query: RetentionQuery::Messages { uids: uids.clone(), limit: 100 },
+        }
+        .encode(),
         ShardCommand::Tick.encode(),
         ShardCommand::SkipNumbers.encode(),
         ShardCommand::FreeBodies(Some(Timestamp(5))).encode(),

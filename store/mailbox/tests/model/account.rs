@@ -182,6 +182,7 @@ impl Account {
         let id = match to {
             MailboxRef::Id(id) => id.0,
             MailboxRef::Name(name) => self.id_of(name)?,
+            MailboxRef::Kept { .. } => return Err(CommandRefusal::NoSuchMailbox),
         };
         if self.boxes.contains_key(&id) { Ok(id) } else { Err(CommandRefusal::NoSuchMailbox) }
     }

@@ -35,16 +35,16 @@ pub struct Clients {
 }
 
 /// Random bytes that are consumed one by one.
-struct Dice<'a>(&'a [u8]);
+pub struct Dice<'a>(pub &'a [u8]);
 
 impl Dice<'_> {
-    fn roll(&mut self, sides: u64) -> u64 {
+    pub fn roll(&mut self, sides: u64) -> u64 {
         let (first, rest) = self.0.split_first().unwrap_or((&0, &[]));
         self.0 = rest;
         u64::from(*first) % sides
     }
 
-    fn one<T: Copy>(&mut self, of: &[T]) -> T {
+    pub fn one<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.roll(of.len() as u64) as usize]
     }
 
@@ -74,7 +74,7 @@ impl Dice<'_> {
         uids
     }
 
-    fn flags(&mut self) -> Flags {
+    pub fn flags(&mut self) -> Flags {
         let bits = self.roll(32) as u8;
         let mut flags = Flags::system(SystemFlags::from_bits(bits));
         for _ in 0..self.roll(3) {
@@ -156,7 +156,7 @@ pub fn chunks(number: u8) -> Vec<BodyChunk> {
     (0..count).map(chunk).collect()
 }
 
-fn size(number: u8) -> u32 {
+pub fn size(number: u8) -> u32 {
     [0, 5, 100, 4096, 300_000, 262_144][usize::from(number)]
 }
 
@@ -173,7 +173,7 @@ fn upload_id(number: u8, place: u64) -> UploadId {
     UploadId(u128::from(number) * 10 + u128::from(place))
 }
 
-fn body(number: u8, uploaded: Option<u64>) -> NewMessageBody {
+pub fn body(number: u8, uploaded: Option<u64>) -> NewMessageBody {
     let source = match uploaded {
         None => BodySource::Inline(chunks(number)),
         Some(place) => BodySource::Uploaded {

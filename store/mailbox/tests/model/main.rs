@@ -6,6 +6,7 @@
 mod account;
 mod compare;
 mod generate;
+mod kept;
 mod moving;
 mod reference;
 mod reply_caches;

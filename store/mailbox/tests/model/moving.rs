@@ -22,9 +22,12 @@ use crate::{
 };
 
 /// Two shards with the moves between them.
-struct Cluster {
-    shards: [MemoryStore; 2],
-    now: i64,
+pub(crate) struct Cluster {
+    pub shards: [MemoryStore; 2],
+    pub logs: [Vec<Entry>; 2],
+    pub now: i64,
+    /// Number of a shard's commands per check of its invariants.
+    pub check_interval: usize,
     /// Shard of each account according to the directory.
     homes: BTreeMap<u64, usize>,
     moves: BTreeMap<u64, Move>,
@@ -70,10 +73,12 @@ enum Next {
 }
 
 impl Cluster {
-    fn new() -> Cluster {
+    pub fn new() -> Cluster {
         Cluster {
             shards: [MemoryStore::new(), MemoryStore::new()],
+            logs: Default::default(),
             now: START_MS,
+            check_interval: 1,
             homes: (1..=ACCOUNTS).map(|account| (account, 0)).collect(),
             moves: BTreeMap::new(),
             last_move: 0,
@@ -81,11 +86,14 @@ impl Cluster {
         }
     }
 
-    fn apply(&self, shard: usize, command: &ShardCommand) -> ShardReply {
+    pub fn apply(&mut self, shard: usize, command: &ShardCommand) -> ShardReply {
         let entry = Entry { time_ms: self.now, bytes: command.encode() };
-        let reply = apply(&self.shards[shard], &[entry]).remove(0);
-        let violations = check_invariants(&self.shards[shard].snapshot()).unwrap();
-        assert!(violations.is_empty(), "shard {shard} after {command:?}: {violations:#?}");
+        let reply = apply(&self.shards[shard], std::slice::from_ref(&entry)).remove(0);
+        self.logs[shard].push(entry);
+        if self.logs[shard].len().is_multiple_of(self.check_interval) {
+            let violations = check_invariants(&self.shards[shard].snapshot()).unwrap();
+            assert!(violations.is_empty(), "shard {shard} after {command:?}: {violations:#?}");
+        }
         ShardReply::decode(&reply).unwrap()
     }
 
@@ -93,7 +101,11 @@ impl Cluster {
         execute_query(&self.shards[shard].snapshot(), self.now, query).unwrap()
     }
 
-    fn home(&self, account: AccountId) -> usize {
+    pub fn is_moving(&self, account: AccountId) -> bool {
+        self.moves.contains_key(&account.0)
+    }
+
+    pub fn home(&self, account: AccountId) -> usize {
         self.homes[&account.0]
     }
 
@@ -115,7 +127,7 @@ impl Cluster {
         }
     }
 
-    fn client(&mut self, command: &ShardCommand) -> ShardReply {
+    pub fn client(&mut self, command: &ShardCommand) -> ShardReply {
         match command {
             ShardCommand::Account(of) => {
                 if let AccountOperation::Account(AccountAdminOperation::Delete) = of.operation {
@@ -188,7 +200,7 @@ impl Cluster {
         }
     }
 
-    fn begin(&mut self, account: u64) {
+    pub fn begin(&mut self, account: u64) {
         if self.moves.contains_key(&account) {
             return;
         }
@@ -217,7 +229,7 @@ impl Cluster {
     }
 
     /// The directory abandons a move, unless it is decided already.
-    fn give_up(&mut self, account: u64) {
+    pub fn give_up(&mut self, account: u64) {
         if let Some(of) = self.moves.get_mut(&account)
             && !matches!(of.next, Next::Open | Next::Drop)
         {
@@ -243,7 +255,7 @@ impl Cluster {
     }
 
     /// Executes the next step of an account's move.
-    fn step(&mut self, account: u64) {
+    pub fn step(&mut self, account: u64) {
         let Some(mut of) = self.moves.remove(&account) else {
             return;
         };

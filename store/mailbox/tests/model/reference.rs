@@ -245,6 +245,8 @@ impl Reference {
             | AccountOperation::Sieve(_)
             | AccountOperation::Adopt(_)
             | AccountOperation::Contacts(_)
+            | AccountOperation::Retention(_)
+            | AccountOperation::Account(AccountAdminOperation::CreateWithRetention { .. })
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::DestroyMailbox { .. } => {
