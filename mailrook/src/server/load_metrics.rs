@@ -1,7 +1,9 @@
-//! Metrics of the shards' admission control.
+//! Metrics of the shards' admission control and background work.
 
-use mailrook_cluster::GroupLoad;
+use mailrook_cluster::{GroupLoad, Node};
+use mailrook_mailbox::mailboxes_awaiting_purge;
 use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_types::ShardId;
 
 pub(super) fn add_load_metrics(page: &mut MetricsPage, loads: &[GroupLoad]) {
     let by_shard = |value: fn(&GroupLoad) -> f64| {
@@ -36,5 +38,20 @@ pub(super) fn add_load_metrics(page: &mut MetricsPage, loads: &[GroupLoad]) {
         "shard_apply_seconds_total",
         "Time that this replica has spent applying commands.",
         by_shard(|load| load.apply_total.as_secs_f64()),
+    );
+}
+
+/// Leaves out a replica whose counter is not in memory, because a scrape must not wait for the disk.
+pub(super) fn add_purge_metrics(page: &mut MetricsPage, node: &Node) {
+    let shards = node.groups().filter(|group| group.shard() != ShardId::META);
+    let backlogs = shards.filter_map(|group| {
+        let backlog = group.try_read(|view, _| mailboxes_awaiting_purge(view)).ok()??.ok()?;
+        Some((vec![("shard", group.shard().to_string())], backlog))
+    });
+    page.add(
+        MetricKind::Gauge,
+        "shard_purge_backlog",
+        "Number of mailboxes whose expunged messages are still to be purged.",
+        backlogs,
     );
 }

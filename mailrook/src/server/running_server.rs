@@ -250,6 +250,7 @@ impl RunningServer {
         if let Some(store) = self.store.read().clone() {
             RunningServer::add_store(page, &store.node.status());
             super::load_metrics::add_load_metrics(page, &store.node.load());
+            super::load_metrics::add_purge_metrics(page, &store.node);
             mailrook_health::add_latency_metrics(page, &store.local());
             self.add_caches(page, &store);
             let changes = store.client.leader_changes().into_iter();

@@ -13,11 +13,12 @@ use benchmark::{
     OverloadOptions, PARTS, SIZE_PARTS, SIZES, SizeOptions, check_corpus, cluster_table,
     come_back_table, fail_over_table, growth_table, idle_connections_table, json, list_loads,
     loads, markdown, measure_backups, measure_bursts, measure_catch_up, measure_come_back,
-    measure_fail_over, measure_full_text, measure_garbage_collection, measure_growth, measure_idle,
-    measure_idle_connections, measure_instructions, measure_jmap, measure_latency, measure_ldap,
-    measure_links, measure_moves, measure_outgoing, measure_overload, measure_scrub, measure_size,
-    measure_spam, measure_start_up, measure_survival, measure_trace, measure_ways, moves_table,
-    run, run_soak, run_upkeep, survival_table, ways_table,
+    measure_expunge, measure_fail_over, measure_full_text, measure_garbage_collection,
+    measure_growth, measure_idle, measure_idle_connections, measure_instructions, measure_jmap,
+    measure_latency, measure_ldap, measure_links, measure_moves, measure_outgoing,
+    measure_overload, measure_scrub, measure_size, measure_spam, measure_start_up,
+    measure_survival, measure_trace, measure_ways, moves_table, run, run_soak, run_upkeep,
+    survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -45,6 +46,7 @@ Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailro
        mailrook-bench full-text [MEGABYTES [SECONDS [ROUNDS]]]
        mailrook-bench ldap [ROUNDS [USERS]]
        mailrook-bench scrub [MEGABYTES [ROUNDS]]
+       mailrook-bench expunge [MESSAGES [ROUNDS]]
        mailrook-bench trace [ROUNDS [EVENTS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
        mailrook-bench soak [--minutes N] [--cycles N] [--accounts N] [--rate N] [--stall SECONDS]
@@ -96,6 +98,7 @@ with the mail that Xapian indexes in SECONDS (600; 3 rounds).
 `ldap` measures a sync without changes of so many users in slapd (100,000) beside a tenth of them, and logins beside Dovecot with the
 same slapd and its auth cache (3 rounds).
 `scrub` measures deliveries to three nodes with so much mail (1,000 MB) during a scrub, beside without (3 rounds).
+`expunge` measures an EXPUNGE of so many messages (100,000) and its purge when deleted mail is kept, beside when it is not (1 round).
 `trace` measures SMTP with tracing and 10,000 access rules beside neither (9 rounds), and a trace among so many events (1,000,000)
 beside a tenth of them.
 `catch-up` stores this much mail (10,000 MB) on three nodes, and measures the bytes that a node receives after it has missed 1 % and
@@ -350,6 +353,12 @@ fn scrub(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
+fn expunge(arguments: &[String]) -> io::Result<()> {
+    let [messages, rounds] = positive_numbers(arguments, [100_000, 1])?;
+    println!("{}", measure_expunge(messages as usize, rounds as usize, &mut io::stderr())?);
+    Ok(())
+}
+
 fn size(arguments: &[String]) -> io::Result<()> {
     let own_folder = folder()?;
     let mut options =
@@ -502,6 +511,7 @@ fn bench() -> io::Result<()> {
         Some(("full-text", rest)) => return full_text(rest),
         Some(("ldap", rest)) => return ldap(rest),
         Some(("scrub", rest)) => return scrub(rest),
+        Some(("expunge", rest)) => return expunge(rest),
         Some(("trace", rest)) => return trace(rest),
         Some(("size", rest)) => return size(rest),
         Some(("soak", rest)) => return run_soak(rest),
