@@ -845,7 +845,7 @@ operations! {
             targets: [Target::Subject(&selection.address)];
             audit: true;
             subject: Some(selection.describe(*dry_run));
-            series: cursor.is_some();
+            series: true;
         }
 
         /// Shows the shard and nodes that hold an account.

@@ -20,6 +20,8 @@ use mailrook_store_api::StoreError;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
 use mailrook_types::{Feature, ShardId, Timestamp, millis};
+
+use super::load_metrics::purge_backlog;
 use tokio::time::sleep;
 use tracing::info;
 
@@ -41,6 +43,10 @@ const RULE_EXPIRY_TICK: Duration = Duration::from_secs(10 * 60);
 /// Interval between checks whether the former replica count can return.
 const REPLICA_COUNT_TICK: Duration = Duration::from_secs(5);
 
+/// Interval between checks for expunged mail that an idle shard has yet to purge. Its owner cannot
+/// restore it until then.
+const PURGE_TICK: Duration = Duration::from_secs(1);
+
 const ACCOUNT_REMOVAL: &str = "account-removal";
 
 /// Starts the housekeeping jobs.
@@ -61,6 +67,9 @@ pub(super) fn start(
         (Arc::clone(running), client.clone()),
         |(running, client)| Box::pin(remove_expired(running, client)),
     );
+    jobs.spawn_periodic("purge", purge_schedule(running), client.clone(), |client| {
+        Box::pin(async move { client.remove_expired().await.map(drop) })
+    });
     jobs.spawn_periodic("table-index", Schedule::every(EVERY), client.clone(), |client| {
         Box::pin(async move { client.index_tables().await.map(drop) })
     });
@@ -208,6 +217,17 @@ fn leads_meta_group(running: &RunningServer) -> bool {
     let store = running.store.read().clone();
     let meta = store.and_then(|store| store.node.group(ShardId::META));
     meta.is_some_and(|meta| meta.status().role == RaftRole::Leader)
+}
+
+/// Schedule for continuing the purges of the shards that this node leads.
+fn purge_schedule(running: &Arc<RunningServer>) -> Schedule {
+    let running = Arc::clone(running);
+    Schedule::every(PURGE_TICK).only_if(move || {
+        let store = running.store.read().clone();
+        store.iter().flat_map(|store| store.node.groups()).any(|group| {
+            group.status().role == RaftRole::Leader && purge_backlog(&*group).unwrap_or(0) > 0
+        })
+    })
 }
 
 /// Schedule for completing JMAP undo-send requests whose node has failed. Only one node does this,

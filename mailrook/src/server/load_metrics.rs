@@ -1,6 +1,6 @@
 //! Metrics of the shards' admission control and background work.
 
-use mailrook_cluster::{GroupLoad, Node};
+use mailrook_cluster::{ConsensusGroup, GroupLoad, Node};
 use mailrook_mailbox::mailboxes_awaiting_purge;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_types::ShardId;
@@ -41,12 +41,15 @@ pub(super) fn add_load_metrics(page: &mut MetricsPage, loads: &[GroupLoad]) {
     );
 }
 
-/// Leaves out a replica whose counter is not in memory, because a scrape must not wait for the disk.
+/// Counts a shard's mailboxes with messages to purge; `None` if that would have to wait for the disk.
+pub(super) fn purge_backlog(group: &dyn ConsensusGroup) -> Option<u64> {
+    let shard = Some(group).filter(|group| group.shard() != ShardId::META)?;
+    shard.try_read(|view, _| mailboxes_awaiting_purge(view)).ok()??.ok()
+}
+
 pub(super) fn add_purge_metrics(page: &mut MetricsPage, node: &Node) {
-    let shards = node.groups().filter(|group| group.shard() != ShardId::META);
-    let backlogs = shards.filter_map(|group| {
-        let backlog = group.try_read(|view, _| mailboxes_awaiting_purge(view)).ok()??.ok()?;
-        Some((vec![("shard", group.shard().to_string())], backlog))
+    let backlogs = node.groups().filter_map(|group| {
+        Some((vec![("shard", group.shard().to_string())], purge_backlog(&*group)?))
     });
     page.add(
         MetricKind::Gauge,

@@ -1,9 +1,7 @@
 //! Duration of a large EXPUNGE and its purge when deleted mail is kept, beside when it is not.
-//!
-//! An idle shard purges only once a minute, and a busy one with each command. A session therefore
-//! sends small commands until the purge has ended, and their own cost is measured and subtracted.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use mailrook_tests::client::Imap;
 use mailrook_tests::harness::{Node, http_get};
@@ -14,8 +12,8 @@ use super::search_index;
 const BACKLOG: &str = "mailrook_shard_purge_backlog";
 /// Messages in one MULTIAPPEND.
 const APPEND_BATCH: usize = 500;
-/// Pairs of small commands between two looks at the backlog. Each command purges 64 messages.
-const PAIRS_PER_POLL: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLLS_MAX: usize = 6_000;
 
 /// Expunges so many messages on a new node of each kind, in turn, and returns the table.
 pub fn measure_expunge(
@@ -52,40 +50,31 @@ fn expunge(messages: usize, keep: &str) -> io::Result<(f64, f64)> {
         return Err(io::Error::other(String::from_utf8_lossy(&set.stderr)));
     }
     let account = node.add_account("expunge")?;
-    let login = || Imap::login(node.ports().imap, &account.user, &account.password);
-    let (mut bulk, mut small) = (login()?, login()?);
+    let mut bulk = Imap::login(node.ports().imap, &account.user, &account.password)?;
     bulk.ok("CREATE Bulk")?;
     append(&mut bulk, "Bulk", 0..messages)?;
     bulk.ok("SELECT Bulk")?;
     bulk.ok("STORE 1:* +FLAGS.SILENT (\\Deleted)")?;
-    append(&mut small, "INBOX", messages..messages + 1)?;
-    small.ok("SELECT INBOX")?;
     search_index::await_node(&node)?;
     settle(&node.processes());
 
     let (meter, mut polls) = (Meter::of(node.processes()), 1);
     bulk.for_each_line("EXPUNGE", |_| {})?;
-    while !advance(&node, &mut small)? {
+    while !is_purged(&http_get(node.ports().http, "/metrics")?) {
+        std::thread::sleep(POLL_INTERVAL);
         polls += 1;
-        if polls > messages {
+        if polls > POLLS_MAX {
             return Err(io::Error::other(format!("{BACKLOG} is missing, or does not reach 0")));
         }
     }
     let all = meter.stop();
-    settle(&node.processes());
-    let meter = Meter::of(node.processes());
-    (0..polls).try_for_each(|_| advance(&node, &mut small).map(drop))?;
-    let commands = meter.stop();
 
     let expected = if keep == "none" { 0 } else { messages as u64 };
     let kept = count_kept(&node, &account.user)?;
     if kept != expected {
         return Err(io::Error::other(format!("{kept} messages are kept instead of {expected}")));
     }
-    Ok((
-        all.elapsed.saturating_sub(commands.elapsed).as_secs_f64() * 1e3,
-        all.server_cpu_ms.saturating_sub(commands.server_cpu_ms) as f64,
-    ))
+    Ok((all.elapsed.as_secs_f64() * 1e3, all.server_cpu_ms as f64))
 }
 
 /// Appends small messages, each with a body of its own.
@@ -105,14 +94,6 @@ fn append(imap: &mut Imap, mailbox: &str, numbers: std::ops::Range<usize>) -> io
         }
     }
     Ok(())
-}
-
-/// Sends some small commands, and returns true if no shard has anything left to purge.
-fn advance(node: &Node, imap: &mut Imap) -> io::Result<bool> {
-    for sign in ["+", "-"].repeat(PAIRS_PER_POLL) {
-        imap.ok(&format!("STORE 1 {sign}FLAGS.SILENT (\\Flagged)"))?;
-    }
-    Ok(is_purged(&http_get(node.ports().http, "/metrics")?))
 }
 
 fn is_purged(metrics: &str) -> bool {

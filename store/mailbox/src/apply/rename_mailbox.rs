@@ -39,7 +39,7 @@ pub(crate) fn apply(
     // None of these parents is being renamed, as the new name is not below the old one.
     let parents = mailbox_names::missing_parents(account, to)?;
     mailbox_names::require_room(account, parents.len())?;
-    kept::folders::note_rename(account, (&moving, &renamed), (from, to))?;
+    kept::folders::note_rename(account, &moving, &renamed, (from, to))?;
     let mut records = Vec::with_capacity(moving.len());
     for (name, _) in &moving {
         let key = key::name(account.id, name);

@@ -71,7 +71,8 @@ pub(crate) fn forget_removal(
 /// is how Thunderbird deletes a folder. Must precede the rename.
 pub(crate) fn note_rename(
     account: &mut AccountEdit<'_>,
-    (moving, renamed): (&[(MailboxName, MailboxId)], &[(MailboxName, MailboxId)]),
+    moving: &[(MailboxName, MailboxId)],
+    renamed: &[(MailboxName, MailboxId)],
     (from, to): (&MailboxName, &MailboxName),
 ) -> Result<(), KvError> {
     if !account.record.kept.is_used() {
