@@ -34,16 +34,13 @@ operations! {
         /// Lifts a legal hold. The autoexpunge sweep then ends the kept mail that is due.
         Lift {
             scope: LegalHoldScope,
-            /// True to report the outcome without changing anything.
-            #[serde(default)]
-            dry_run: bool,
         } => {
             operation: write "lift" in Messages;
             call: lift -> LegalHoldOutcome;
             reply: Outcome(outcome) => outcome;
             permission: Site;
             targets: [Target::Site];
-            audit: !*dry_run;
+            audit: true;
             subject: Some(scope.to_string());
             deadline: None;
         }
@@ -92,10 +89,6 @@ pub struct LegalHoldOutcome {
     /// Number of accounts in the scope that are under a legal hold afterwards. After `lift`, they have
     /// another one: their domain's, or their own.
     pub held_accounts: u64,
-    /// Number of kept messages in the other accounts, which no legal hold preserves any more.
-    pub released_messages: u64,
-    /// Total size of those messages.
-    pub released_bytes: u64,
 }
 
 /// Legal hold in force.

@@ -1,7 +1,7 @@
 //! `mailrook legal-hold …`
 
 use clap::{Args, Subcommand};
-use mailrook_admin_api::{LegalHoldInfo, LegalHoldOutcome, LegalHoldRequest, LegalHoldScope};
+use mailrook_admin_api::{LegalHoldInfo, LegalHoldRequest, LegalHoldScope};
 use mailrook_types::{Address, Domain};
 use serde_json::json;
 
@@ -9,7 +9,7 @@ use super::{
     CliError, Context,
     confirm::confirm,
     names::{parse_address, parse_domain},
-    output::{counted, human_bytes, table},
+    output::{counted, table},
 };
 
 /// Subcommands of `mailrook legal-hold`.
@@ -73,18 +73,21 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Lift { scope, yes } => {
             let scope = scope.selected()?;
             if !yes {
-                let preview = context.send(LegalHoldRequest::lift(scope.clone(), true))?;
-                if preview.changed {
-                    let effects = lift_effects(&preview);
-                    confirm(&format!("Lift the legal hold on {scope}?{effects} Proceed?"))?;
-                }
+                confirm(&format!(
+                    "Lift the legal hold on {scope}, so that the mail that only it preserves is \
+                     deleted for good?"
+                ))?;
             }
-            let outcome = context.send(LegalHoldRequest::lift(scope, false))?;
+            let outcome = context.send(LegalHoldRequest::lift(scope))?;
             let done = match outcome.changed {
                 true => format!("Lifted the legal hold on {}.", outcome.scope),
                 false => format!("{} has no legal hold of its own.", outcome.scope),
             };
-            context.output.print(&outcome, || format!("{done}{}", lift_effects(&outcome)));
+            let others = match outcome.held_accounts {
+                0 => String::new(),
+                held => format!(" Another still covers {}.", counted(held, "account", "accounts")),
+            };
+            context.output.print(&outcome, || done + &others);
         }
         Command::List => {
             let holds = context.send(LegalHoldRequest::list())?;
@@ -97,45 +100,4 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
     }
     Ok(())
-}
-
-/// Says which mail loses its legal hold, and which keeps another. Each sentence begins with a space.
-fn lift_effects(outcome: &LegalHoldOutcome) -> String {
-    let mut text = String::new();
-    if outcome.changed && outcome.released_messages > 0 {
-        text += &format!(
-            " The autoexpunge sweep may end up to {} ({}) for good.",
-            counted(outcome.released_messages, "kept message", "kept messages"),
-            human_bytes(outcome.released_bytes)
-        );
-    }
-    match (&outcome.scope, outcome.held_accounts) {
-        (_, 0) => text,
-        (LegalHoldScope::Account(address), _) => {
-            format!("{text} The legal hold on {} still covers the account.", address.domain)
-        }
-        (LegalHoldScope::Domain(_), count) => {
-            let accounts = counted(count, "account keeps its", "accounts keep their");
-            format!("{text} {accounts} own legal hold.")
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lifting_names_the_released_mail_and_the_remaining_legal_holds() {
-        let effects = |scope, held_accounts: u64, released_messages: u64| {
-            let outcome = json!({"scope": scope, "changed": true, "held_accounts": held_accounts,
-                "released_messages": released_messages, "released_bytes": 10});
-            lift_effects(&serde_json::from_value(outcome).unwrap())
-        };
-        let covered = effects(json!({"account": "ann@a.test"}), 1, 0);
-        assert_eq!(covered, " The legal hold on a.test still covers the account.");
-        let released = effects(json!({"domain": "a.test"}), 2, 3);
-        assert!(released.contains("up to 3 kept messages"), "{released}");
-        assert!(released.ends_with("2 accounts keep their own legal hold."), "{released}");
-    }
 }

@@ -3,19 +3,18 @@
 //! The directory has the records, and refuses the changes that would evade them. Each shard keeps
 //! mail according to the retention that it was last given.
 
-use std::{collections::HashSet, time::Duration};
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use mailrook_admin_api::{
     AdminReply, LegalHoldInfo, LegalHoldOutcome, LegalHoldReply, LegalHoldRequest, LegalHoldScope,
 };
 use mailrook_policies as policies;
-use mailrook_retention::{LegalHold, RetentionPolicy, apply_retention};
+use mailrook_retention::{LegalHold, apply_retention};
 use mailrook_sharing::delegation::address_of;
 use mailrook_store_api::{
-    DirectoryCalls, MailstoreCalls,
+    DirectoryCalls,
     meta::{AccountRecord, MetaRefusal, PolicyKey, PolicyKind, PolicySubject, meta_list},
-    shard::{RetentionState, retention_call},
 };
 use mailrook_types::{AccountId, Feature};
 
@@ -36,8 +35,8 @@ impl RequestHandler {
             LegalHoldRequest::Set { scope, reason } => {
                 LegalHoldReply::Outcome(self.set_legal_hold(scope, reason).await?)
             }
-            LegalHoldRequest::Lift { scope, dry_run } => {
-                LegalHoldReply::Outcome(self.lift_legal_hold(scope, dry_run).await?)
+            LegalHoldRequest::Lift { scope } => {
+                LegalHoldReply::Outcome(self.lift_legal_hold(scope).await?)
             }
             LegalHoldRequest::List => LegalHoldReply::Holds(self.list_legal_holds().await?),
         };
@@ -49,9 +48,7 @@ impl RequestHandler {
         &self,
         owner: &PolicySubject,
     ) -> Result<u64, AdminError> {
-        let accounts = self.covered_accounts(owner).await?;
-        let failure = "the legal hold is stored, but not yet in force for";
-        Ok(self.retention_states(&accounts, false, failure).await?.len() as u64)
+        self.update_shards(owner, "the legal hold is stored, but not yet in force for").await
     }
 
     async fn set_legal_hold(
@@ -70,43 +67,17 @@ impl RequestHandler {
             let change = policies::put(key.clone(), &LegalHold { reason });
             changed = policies::change(&*self.directory, vec![change]).await??.contains(&true);
         }
-        Ok(LegalHoldOutcome {
-            scope,
-            changed,
-            held_accounts: self.enforce_legal_hold(&key.owner).await?,
-            released_messages: 0,
-            released_bytes: 0,
-        })
+        let held_accounts = self.enforce_legal_hold(&key.owner).await?;
+        Ok(LegalHoldOutcome { scope, changed, held_accounts })
     }
 
-    async fn lift_legal_hold(
-        &self,
-        scope: LegalHoldScope,
-        dry_run: bool,
-    ) -> Result<LegalHoldOutcome, AdminError> {
+    async fn lift_legal_hold(&self, scope: LegalHoldScope) -> Result<LegalHoldOutcome, AdminError> {
         let (scope, key) = self.legal_hold_key(scope).await?;
-        let stored = policies::list::<LegalHold>(&*self.directory, None).await?;
-        let mut others: HashSet<_> = stored.into_iter().map(|hold| hold.key.owner).collect();
-        let changed = others.remove(&key.owner);
-        if !dry_run {
-            policies::change(&*self.directory, vec![policies::delete(key.clone())]).await??;
-        }
-        let (held, released): (Vec<_>, Vec<_>) =
-            (self.covered_accounts(&key.owner).await?.into_iter()).partition(|record| {
-                RetentionPolicy::owners(record).iter().any(|owner| others.contains(owner))
-            });
-        let failure = match dry_run {
-            true => "cannot count the kept mail of",
-            false => "the legal hold is lifted, but still in force for",
-        };
-        let states = self.retention_states(&released, dry_run, failure).await?;
-        Ok(LegalHoldOutcome {
-            scope,
-            changed,
-            held_accounts: held.len() as u64,
-            released_messages: states.iter().map(|state| state.messages).sum(),
-            released_bytes: states.iter().map(|state| state.bytes).sum(),
-        })
+        let change = policies::delete(key.clone());
+        let changed = policies::change(&*self.directory, vec![change]).await??.contains(&true);
+        let failure = "the legal hold is lifted, but still in force for";
+        let held_accounts = self.update_shards(&key.owner, failure).await?;
+        Ok(LegalHoldOutcome { scope, changed, held_accounts })
     }
 
     async fn list_legal_holds(&self) -> Result<Vec<LegalHoldInfo>, AdminError> {
@@ -179,23 +150,19 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Applies each account's retention, or with `dry_run` only reads it. A failed account does not
-    /// stop the others; the error begins with `failure`, and names it.
-    async fn retention_states(
-        &self,
-        accounts: &[AccountRecord],
-        dry_run: bool,
-        failure: &str,
-    ) -> Result<Vec<RetentionState>, AdminError> {
-        let mut tasks: Vec<ShardTask<'_, Option<RetentionState>>> = Vec::new();
-        for record in accounts {
-            tasks.push((record.shard, Box::pin(self.retention_state(record.id, dry_run))));
+    /// Applies the retention of an owner's accounts, and counts those whose shards then enforce a legal
+    /// hold. A failed account does not stop the others; the error begins with `failure`, and names it.
+    async fn update_shards(&self, owner: &PolicySubject, failure: &str) -> Result<u64, AdminError> {
+        let accounts = self.covered_accounts(owner).await?;
+        let mut tasks: Vec<ShardTask<'_, bool>> = Vec::new();
+        for record in &accounts {
+            tasks.push((record.shard, Box::pin(self.update_shard(record.id))));
         }
         let results = run_on_shards(tasks, ACCOUNT_TIMEOUT).await;
-        let (mut states, mut failed, mut cause) = (Vec::new(), Vec::new(), None);
+        let (mut held, mut failed, mut cause) = (0_u64, Vec::new(), None);
         for (record, result) in accounts.iter().zip(results) {
             match result {
-                Ok(state) => states.extend(state),
+                Ok(is_held) => held += u64::from(is_held),
                 Err(error) => {
                     failed.push(record.address.to_string());
                     cause = Some(error);
@@ -203,7 +170,7 @@ impl RequestHandler {
             }
         }
         let Some(cause) = cause else {
-            return Ok(states);
+            return Ok(held);
         };
         let mut names = failed[..failed.len().min(NAMED_MAX)].join(", ");
         if failed.len() > NAMED_MAX {
@@ -212,16 +179,10 @@ impl RequestHandler {
         Err(AdminError::Unavailable(format!("{failure} {names} ({cause}); repeat the command")))
     }
 
-    async fn retention_state(
-        &self,
-        account: AccountId,
-        dry_run: bool,
-    ) -> Result<Option<RetentionState>, AdminError> {
-        let store = &*self.mailstore;
-        Ok(match dry_run {
-            true => store.read_account(account, retention_call::state(account)).await?,
-            // Boxed, so that the waiting tasks of a large domain stay small.
-            false => Box::pin(apply_retention(&*self.directory, store, account)).await?,
-        })
+    /// Applies an account's retention, and returns true if that has a legal hold.
+    async fn update_shard(&self, account: AccountId) -> Result<bool, AdminError> {
+        // Boxed, so that the waiting tasks of a large domain stay small.
+        let state = Box::pin(apply_retention(&*self.directory, &*self.mailstore, account)).await?;
+        Ok(state.is_some_and(|state| state.retention.has_legal_hold))
     }
 }

@@ -69,7 +69,6 @@ async fn legal_hold_is_in_force_until_the_last_one_is_lifted() {
     server.run("legal-hold/set", of_ann()).await;
     let lifted = server.run("legal-hold/lift", of_ann()).await;
     assert_eq!(lifted["legal_hold_reply"]["outcome"]["held_accounts"], 1);
-    server.run("legal-hold/lift", json!({"scope": {"domain": "a.test"}, "dry_run": true})).await;
     assert!(server.enforces(ANN).await);
     let refusal = run(&server.handler, "account-remove", json!({"address": ANN})).await;
     assert!(refusal.unwrap_err().contains("a.test is under a legal hold"));
