@@ -50,11 +50,6 @@ impl HealthMetrics {
                 "Accounts of the cluster that use 99% of their quota (full), or else 95% (nearly_full).",
                 states.map(|(state, count)| (vec![("state", state.to_owned())], count)),
             );
-            let kept = quotas.kept.totals;
-            let help = "Deleted messages that the cluster keeps.";
-            page.one(MetricKind::Gauge, "kept_messages", help, kept.messages);
-            let help = "Size of the deleted messages that the cluster keeps, before compression.";
-            page.one(MetricKind::Gauge, "kept_bytes", help, kept.bytes);
         }
         let mut last = self.last.lock().await;
         let entry = match last.take().filter(|(at, _)| at.elapsed() < CACHED_FOR) {
