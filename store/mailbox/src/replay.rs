@@ -17,7 +17,7 @@ use crate::{
     apply::rewind_time,
     key::{self, EXPIRY, PURGE_QUEUE},
     queue,
-    record::ShardRecord,
+    record::{AccountRecord, ShardRecord, Skips},
 };
 
 /// Far-future timestamp that marks cleanup as already done. It leaves headroom against overflow.
@@ -71,7 +71,8 @@ pub struct AccountReplay {
     /// only that batch references.
     has_uploaded_batch: bool,
     /// True if the account moved in from another shard. Bodies that this shard already had were not
-    /// copied, so the commands that stored them are needed too.
+    /// copied, so the commands that stored them are needed too. Also true if another account moved in
+    /// that may have made the whole shard skip numbers.
     needs_all: bool,
 }
 
@@ -163,6 +164,12 @@ impl AccountReplay {
                         | AccountMoveStep::InstallUploaded { .. }
                 );
             }
+            ShardCommand::MoveAccount(command) => {
+                if let AccountMoveStep::Complete { record } = &command.step {
+                    self.needs_all |=
+                        AccountRecord::decode(record).is_ok_and(|of| of.skips != Skips::default());
+                }
+            }
             _ => {}
         }
         self.has_uploaded_batch |= concerns && has_uploaded_batch;
@@ -198,6 +205,8 @@ impl AccountReplay {
             }
             // A rewind makes deduplication keys stale. The caller tracks the log time itself.
             ShardCommand::RewindTime { .. } => true,
+            // It may raise the shard's skips, for an account that the snapshot has in full.
+            ShardCommand::MoveAccount(of) if matches!(of.step, AccountMoveStep::Open) => true,
             command => self.needs_all || self.concerns(command),
         }
     }
@@ -447,6 +456,51 @@ mod tests {
         });
         assert_eq!(target.uids(INBOX), "1");
         assert_replayed(&target, snapshot, &log);
+    }
+
+    #[test]
+    fn skip_that_another_account_brings_along_is_replayed() {
+        let (mut source, mut target) = (World::empty(), World::new());
+        let account = AccountId(ACCOUNT.0 + 1);
+        let operation = AccountOperation::Account(AccountAdminOperation::Create {
+            mailboxes: Vec::new(),
+            quota: QuotaLimit::default(),
+        });
+        let op = source.op();
+        source.apply(&ShardCommand::Account(AccountCommand { account, op, operation }));
+        source.apply(&ShardCommand::SkipNumbers);
+        let token = MoveFencingToken { move_id: 1, takeover: 0 };
+        let step = |step| {
+            let cursor = Vec::new();
+            ShardCommand::MoveAccount(AccountMoveCommand { account, token, step, cursor })
+        };
+        source.apply(&step(AccountMoveStep::StartCopyRound { round: 1, noted_from: 1 }));
+        let fenced = source.apply(&step(AccountMoveStep::Fence));
+        let crate::ShardReply::Move(Ok(AccountMoveReply::Fenced { record })) = fenced else {
+            panic!("the account was not fenced");
+        };
+        let query =
+            crate::ShardQuery::MovedKeyValues { account, by: token, round: None, after: None };
+        let ShardAnswer::MovedKeyValues { pairs, next: None } = source.ask(&query) else {
+            panic!("expected a single page of pairs");
+        };
+
+        let (mut snapshots, mut log) = (Vec::new(), Vec::new());
+        for command in [
+            step(AccountMoveStep::Begin),
+            step(AccountMoveStep::Install(pairs)),
+            step(AccountMoveStep::Complete { record }),
+            step(AccountMoveStep::Open),
+            ShardCommand::Deliver(target.delivery(7)),
+        ] {
+            snapshots.push(target.store.snapshot());
+            target.apply(&command);
+            log.push((target.now, command));
+        }
+        assert_eq!(target.uids(INBOX), (1 + crate::limits::SKIPPED_UIDS).to_string());
+        for (first, snapshot) in snapshots.into_iter().enumerate() {
+            assert_replayed(&target, snapshot, &log[first..]);
+        }
     }
 
     /// Checks that the account's commands lead from the snapshot to its inbox as it is. Returns how many concern it.
