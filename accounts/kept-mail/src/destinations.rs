@@ -1,6 +1,6 @@
 //! Choice of the mailbox that a kept message returns to.
 
-use std::{collections::HashMap, iter};
+use std::collections::HashMap;
 
 use mailrook_namespaces::{NamespaceLayout, check_new_name};
 use mailrook_store_api::shard::{FormerFolder, MailboxInfo};
@@ -48,9 +48,7 @@ impl Destinations {
 
     /// True for the trash, a client's own trash, and their descendants.
     pub(crate) fn is_in_trash(&self, name: &MailboxName) -> bool {
-        let trash = self.with_use(SpecialUse::Trash);
-        iter::successors(Some(name.clone()), MailboxName::parent)
-            .any(|name| name.is_usual_trash() || Some(&name) == trash)
+        name.is_in_trash(self.with_use(SpecialUse::Trash))
     }
 
     fn with_use(&self, wanted: SpecialUse) -> Option<&MailboxName> {

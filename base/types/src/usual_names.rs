@@ -106,4 +106,12 @@ impl crate::MailboxName {
         let mut lists = SpecialUse::USUAL_NAMES.iter();
         lists.any(|(of, names)| *of == SpecialUse::Trash && names.contains(&name.as_str()))
     }
+
+    /// True for the mailbox `trash`, for a client's own trash, and for their descendants.
+    pub fn is_in_trash(&self, trash: Option<&Self>) -> bool {
+        let levels = if self.as_str().starts_with("INBOX/") { 2 } else { 1 };
+        let top = Vec::from_iter(self.as_str().split(Self::SEPARATOR).take(levels)).join("/");
+        trash.is_some_and(|trash| self == trash || self.is_below(trash))
+            || Self::parse(&top).is_ok_and(|top| top.is_usual_trash())
+    }
 }

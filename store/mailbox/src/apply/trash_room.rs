@@ -15,7 +15,6 @@ use super::{
 };
 use crate::{
     CommandRefusal, emails,
-    kept::folders::is_below_trash,
     limits::TRASH_COPIES_MAX,
     mailbox_names,
     record::{EmailIndex, IndexRecord},
@@ -84,14 +83,11 @@ fn most_copies(account: &AccountEdit<'_>, entries: &[IndexRecord]) -> HandlerRes
 }
 
 fn trash_folders(account: &AccountEdit<'_>) -> Result<BTreeSet<MailboxId>, KvError> {
-    let mut folders = BTreeSet::new();
-    for (name, id) in mailbox_names::all(account.view.as_read_view(), account.id)? {
-        let has_use = account.record.special_uses.contains(&(SpecialUse::Trash, id));
-        if has_use || name.is_usual_trash() || is_below_trash(account, &name)? {
-            folders.insert(id);
-        }
-    }
-    Ok(folders)
+    let all = mailbox_names::all(account.view.as_read_view(), account.id)?;
+    let uses = &account.record.special_uses;
+    let trash = all.iter().find(|(_, id)| uses.contains(&(SpecialUse::Trash, *id)));
+    let trash = trash.map(|(name, _)| name);
+    Ok(all.iter().filter(|(name, _)| name.is_in_trash(trash)).map(|(_, id)| *id).collect())
 }
 
 #[cfg(test)]
