@@ -1,7 +1,7 @@
 //! `mailrook restore account`: restores mail into a running cluster.
 
 use clap::Args;
-use mailrook_admin_cli::{CliError, Context, deleted_mail};
+use mailrook_admin_cli::{CliError, Context};
 use mailrook_namespaces::check_new_parent;
 use mailrook_types::{Address, MailboxName, Timestamp};
 
@@ -45,9 +45,6 @@ fn parse_new_mailbox(text: &str) -> Result<MailboxName, String> {
 /// Runs `mailrook restore account`.
 pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(), CliError> {
     let started = Timestamp::now();
-    if let (Some(since), None) = (&arguments.selection.deleted_since, &arguments.into) {
-        deleted_mail::suggest(&arguments.address, since, context);
-    }
     let (source, selection) = arguments.selection.open(&arguments.source, context)?;
     let server = &AdminConnection::new(context.client()?.clone());
     let lease = match arguments.dry_run {
@@ -59,7 +56,7 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
         let mut losses = Losses::default();
         directory.report(&mut losses)?;
         let restore = AccountRestore {
-            source: &source,
+            source: Some(&source),
             directory,
             live: &LiveDirectory::load(server)?,
             selection: &selection,

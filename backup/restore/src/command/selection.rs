@@ -19,7 +19,7 @@ pub struct SelectionArguments {
     /// Select only messages deleted between this time and --at, including those that arrived in
     /// between
     #[arg(long, value_name = "TIME")]
-    pub(super) deleted_since: Option<String>,
+    deleted_since: Option<String>,
     /// Read the offline copy that a failed move kept on this shard
     #[arg(long, value_name = "SHARD", conflicts_with = "deleted_since")]
     kept_copy: Option<u32>,
