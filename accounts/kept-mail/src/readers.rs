@@ -1,15 +1,18 @@
 //! The rule of `restore account`: mail does not return to a mailbox that has gained readers. Its
-//! owner may have deleted it in order to share the mailbox.
+//! owner may have deleted it in order to share the mailbox. It goes below a private mailbox instead.
 
 use mailrook_sharing::delegation::{AccountShares, address_of};
 use mailrook_store_api::{
     StoreError,
     meta::PolicySubject,
-    shard::{AclEntry, AclGrantee, MailboxRef, effective_rights},
+    shard::{AclEntry, AclGrantee, CommandRefusal, MailboxRef, effective_rights},
 };
-use mailrook_types::MailboxId;
+use mailrook_types::MailboxName;
 
 use crate::KeptMail;
+
+/// Parent of the mailboxes that take the mail of those that have gained readers, as in `recover`.
+const PRIVATE_PARENT: &str = "Recovered";
 
 /// Grantee who can read a mailbox.
 pub(crate) struct Reader {
@@ -24,9 +27,29 @@ impl Reader {
 }
 
 impl KeptMail<'_> {
+    /// Names a mailbox without readers for the mail of one that has gained some.
+    pub(crate) async fn private_folder(
+        &self,
+        shared: &MailboxName,
+    ) -> Result<Result<MailboxName, CommandRefusal>, StoreError> {
+        let mut name = shared.clone();
+        loop {
+            name = match MailboxName::parse(&format!("{PRIVATE_PARENT}/{name}")) {
+                Ok(longer) => longer,
+                Err(error) => return Ok(Err(CommandRefusal::Limit(error.to_string()))),
+            };
+            if self.readers(&name).await?.is_empty() {
+                return Ok(Ok(name));
+            }
+        }
+    }
+
     /// Lists the readers of a mailbox, except those of the whole account, from whom no mailbox can be
     /// hidden.
-    pub(crate) async fn readers(&self, mailbox: MailboxId) -> Result<Vec<Reader>, StoreError> {
+    pub(crate) async fn readers(&self, name: &MailboxName) -> Result<Vec<Reader>, StoreError> {
+        let Some(&mailbox) = self.destinations.ids.get(name) else {
+            return Ok(Vec::new());
+        };
         let (directory, owner) = (self.services.directory, self.owner);
         let acl = self.services.mailstore.access_list(owner.id, MailboxRef::Id(mailbox)).await?;
         let mut acl = acl.unwrap_or_default();

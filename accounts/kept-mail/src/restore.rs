@@ -13,12 +13,15 @@ use mailrook_store_api::{
     MailstoreCalls, OperationTracker, StoreError,
     shard::{
         CommandRefusal, KeptMessage, MailboxRef, NewMailbox, QuotaUsage, account_operation,
-        limits::KEPT_MESSAGES_MAX, retention_call,
+        retention_call,
     },
 };
 use mailrook_types::{BlobHash, MailboxId, MailboxName, MessageId, SystemFlags};
 
 use crate::{KeptMail, Page, Selection, listing::Order};
+
+/// Number of messages that one command restores. It rewrites their details, of up to 300 KiB each.
+const MESSAGES_PER_COMMAND: usize = 100;
 
 /// Numbers of the selected messages of one folder, by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,8 +30,8 @@ pub struct RestoreCounts {
     pub restored: u64,
     /// Messages that the account still has.
     pub present: u64,
-    /// Messages that a reader of the folder could not read when they were deleted.
-    pub withheld: u64,
+    /// Those of the restored messages that went below `Recovered`, because the folder has gained readers.
+    pub diverted: u64,
     /// Messages that do not fit in the quota.
     pub over_quota: u64,
     /// Messages that the store has refused for another reason.
@@ -61,29 +64,36 @@ impl KeptMail<'_> {
         }
         let mut items = BTreeMap::new();
         for (folder, mut messages) in by_folder {
-            let readers = match self.destinations.ids.get(&folder) {
-                Some(mailbox) => self.readers(*mailbox).await?,
-                None => Vec::new(),
-            };
+            let readers = self.readers(&folder).await?;
             messages.sort_by_key(|kept| kept.message);
-            let (mut counts, mut missing) = (RestoreCounts::default(), Vec::new());
+            let mut counts = RestoreCounts::default();
+            let (mut missing, mut diverted) = (Vec::new(), Vec::new());
             for kept in messages {
                 let here = (kept.hash, Some(folder.clone()));
                 if present.contains(&(kept.hash, None)) || present.contains(&here) {
                     counts.present += 1;
-                } else if !readers.iter().all(|reader| reader.could_read(&kept.folder.acl)) {
-                    counts.withheld += 1;
                 } else if !charge(&mut usage, kept.size) {
                     counts.over_quota += 1;
                 } else {
                     present.insert(here);
-                    missing.push(kept.message);
+                    match readers.iter().all(|reader| reader.could_read(&kept.folder.acl)) {
+                        true => missing.push(kept.message),
+                        false => diverted.push(kept.message),
+                    }
                 }
             }
             if dry_run {
-                counts.restored = missing.len() as u64;
-            } else if !missing.is_empty() {
-                self.move_to(&folder, &missing, &mut counts).await?;
+                counts.diverted = diverted.len() as u64;
+                counts.restored = counts.diverted + missing.len() as u64;
+            } else {
+                if !diverted.is_empty() {
+                    let private = self.private_folder(&folder).await?;
+                    self.move_to(private, &diverted, &mut counts).await?;
+                    counts.diverted = counts.restored;
+                }
+                if !missing.is_empty() {
+                    self.move_to(Ok(folder.clone()), &missing, &mut counts).await?;
+                }
             }
             items.insert(folder, counts);
         }
@@ -116,14 +126,17 @@ impl KeptMail<'_> {
 
     async fn move_to(
         &self,
-        folder: &MailboxName,
+        folder: Result<MailboxName, CommandRefusal>,
         messages: &[MessageId],
         counts: &mut RestoreCounts,
     ) -> Result<(), StoreError> {
         let store = self.services.mailstore;
         let mut sequence = store.open_operation_sequence().await?;
-        let mailbox = self.find_or_create(&mut sequence, folder).await?;
-        for chunk in messages.chunks(KEPT_MESSAGES_MAX) {
+        let mailbox = match folder {
+            Ok(name) => self.find_or_create(&mut sequence, &name).await?,
+            Err(refusal) => Err(refusal),
+        };
+        for chunk in messages.chunks(MESSAGES_PER_COMMAND) {
             let moved = match mailbox.clone() {
                 Ok(to) => {
                     let call = retention_call::restore(chunk.to_vec(), to);

@@ -157,14 +157,14 @@ impl Rig {
         }
     }
 
-    /// Restores all pages, and returns the numbers restored, present, withheld and over the quota.
+    /// Restores all pages, and returns the numbers restored, present, diverted and over the quota.
     async fn restore(&self, selection: &Selection, dry_run: bool) -> [u64; 4] {
         let (mut sums, mut cursor) = ([0; 4], None);
         loop {
             let page = self.open().await.restore(selection, cursor, dry_run).await.unwrap();
             for of in page.items.into_values() {
                 assert_eq!(of.failure, None);
-                let counts = [of.restored, of.present, of.withheld, of.over_quota];
+                let counts = [of.restored, of.present, of.diverted, of.over_quota];
                 sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
             }
             cursor = page.next;
@@ -311,16 +311,34 @@ async fn folder_with_new_readers_gets_no_mail() {
         ((anyone, "lr"), (carol, "lr"), true),
         ((bob, "l"), (deputy, "lr"), false),
     ];
-    for (at, (before, after, is_withheld)) in cases.into_iter().enumerate() {
+    for (at, (before, after, is_diverted)) in cases.into_iter().enumerate() {
         let path = format!("F{at}");
         rig.add(&path, &path).await;
         rig.grant(&path, before.0, before.1).await;
         rig.empty(&path).await;
         rig.grant(&path, after.0, after.1).await;
         let selection = Selection { folder: Some(name(&path)), ..Selection::default() };
-        let expected = if is_withheld { [0, 0, 1, 0] } else { [1, 0, 0, 0] };
-        assert_eq!(rig.restore(&selection, false).await, expected, "{before:?} {after:?}");
+        let expected = if is_diverted { [1, 0, 1, 0] } else { [1, 0, 0, 0] };
+        for dry_run in [true, false] {
+            assert_eq!(rig.restore(&selection, dry_run).await, expected, "{before:?} {after:?}");
+        }
     }
+    let private = "Recovered/F1:1 Recovered/F2:1 Recovered/F4:1 Recovered/F6:1";
+    assert_eq!(rig.filled().await, format!("F0:1 F3:1 F5:1 F7:1 {private}"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn diverted_mail_avoids_a_shared_folder() {
+    let rig = Rig::new().await;
+    rig.add_and_delete("Work", "a").await;
+    rig.folder("Recovered/Work").await;
+    for path in ["Work", "Recovered", "Recovered/Work"] {
+        rig.grant(path, AclGrantee::Anyone, "lr").await;
+    }
+    assert_eq!(rig.restore_all().await, [1, 0, 1, 0]);
+    assert_eq!(rig.filled().await, "Recovered/Recovered/Work:1");
+    let private = MailboxRef::Name(name("Recovered/Recovered/Work"));
+    assert_eq!(rig.store().access_list(rig.owner.id, private).await.unwrap(), Some(Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]

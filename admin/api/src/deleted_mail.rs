@@ -42,8 +42,8 @@ pub struct DeletedFolder {
     pub restored: u64,
     /// Messages that the account still has.
     pub present: u64,
-    /// Messages that were skipped because the mailbox has gained readers since their deletion.
-    pub withheld: u64,
+    /// Those of the restored messages that go below `Recovered`, because the mailbox has gained readers.
+    pub diverted: u64,
     /// Messages that do not fit in the quota.
     pub over_quota: u64,
     /// Messages that were refused for the reason in `failure`.

@@ -66,33 +66,12 @@ pub fn run(arguments: DeletedArguments, context: &Context) -> Result<(), CliErro
     check_complete(&folders)
 }
 
-/// Names this command if the account still keeps mail that was deleted since a time. A failure is
-/// left to the caller's own requests.
-pub fn suggest(address: &Address, since: &str, context: &Context) {
-    let Ok(time) = parse_past(since) else { return };
-    let selection = DeletedMailSelection {
-        address: address.clone(),
-        mailbox: None,
-        since: Some(time),
-        until: None,
-    };
-    if let Ok(page) = context.send(AdminRequest::restore_deleted(selection, true, None))
-        && (page.next.is_some() || page.folders.iter().any(|folder| folder.restored > 0))
-    {
-        context.output.warn(&format!(
-            "mail deleted in the last {} needs no backup: `mailrook restore deleted {address} --since {}`",
-            counted(page.keep_days, "day", "days"),
-            time.rfc3339()
-        ));
-    }
-}
-
 fn add(sum: &mut DeletedFolder, page: DeletedFolder) {
     *sum = DeletedFolder {
         name: page.name,
         restored: sum.restored + page.restored,
         present: sum.present + page.present,
-        withheld: sum.withheld + page.withheld,
+        diverted: sum.diverted + page.diverted,
         over_quota: sum.over_quota + page.over_quota,
         failed: sum.failed + page.failed,
         failure: page.failure.or(sum.failure.take()),
@@ -101,13 +80,17 @@ fn add(sum: &mut DeletedFolder, page: DeletedFolder) {
 
 fn summary(folders: &[DeletedFolder], dry_run: bool) -> String {
     let row = |of: &DeletedFolder| {
-        let counts = [of.restored, of.present, of.withheld + of.over_quota + of.failed];
+        let counts = [of.restored, of.present, of.over_quota + of.failed];
         [vec![of.name.clone()], counts.map(|count| count.to_string()).to_vec()].concat()
     };
     let heads =
         ["MAILBOX", if dry_run { "TO RESTORE" } else { "RESTORED" }, "STILL THERE", "REFUSED"];
     let total = counted(folders.iter().map(|of| of.restored).sum::<u64>(), "message", "messages");
-    let table = table(&heads, &Vec::from_iter(folders.iter().map(row)), "");
+    let mut table = table(&heads, &Vec::from_iter(folders.iter().map(row)), "");
+    table.extend(folders.iter().filter(|of| of.diverted > 0).map(|of| {
+        let messages = counted(of.diverted, "message", "messages");
+        format!("Since {} has gained readers, Recovered takes {messages}.\n", of.name)
+    }));
     match dry_run {
         true => format!("{table}Run without --dry-run to restore {total}."),
         false => format!("{table}Restored {total}."),
@@ -118,7 +101,6 @@ fn check_complete(folders: &[DeletedFolder]) -> Result<(), CliError> {
     let mut lines = Vec::new();
     for of in folders {
         for (count, why) in [
-            (of.withheld, "the mailbox has gained readers; remove their shares, then repeat"),
             (of.over_quota, "the quota is full; raise it with `mailrook quota set`, then repeat"),
             (of.failed, of.failure.as_deref().unwrap_or_default()),
         ] {

@@ -39,6 +39,6 @@ impl RequestHandler {
 }
 
 fn folder_report((name, counts): (MailboxName, RestoreCounts)) -> DeletedFolder {
-    let RestoreCounts { restored, present, withheld, over_quota, failed, failure } = counts;
-    DeletedFolder { name: name.into(), restored, present, withheld, over_quota, failed, failure }
+    let RestoreCounts { restored, present, diverted, over_quota, failed, failure } = counts;
+    DeletedFolder { name: name.into(), restored, present, diverted, over_quota, failed, failure }
 }

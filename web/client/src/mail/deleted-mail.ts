@@ -18,7 +18,7 @@ export interface Page<Row> {
   cursor: Id | null;
 }
 
-export type RestoreCounts = Record<"restored" | "present" | "withheld" | "overQuota" | "failed", number>;
+export type RestoreCounts = Record<"restored" | "present" | "diverted" | "overQuota" | "failed", number>;
 
 /** Days for which the account keeps deleted mail; zero if it keeps none. */
 export async function readKeepDays(connection: Connection): Promise<number> {
@@ -62,7 +62,7 @@ export async function restoreDeleted(
   selections: Arguments[],
   onProgress: (counts: RestoreCounts) => void,
 ): Promise<RestoreCounts> {
-  const sums: RestoreCounts = { restored: 0, present: 0, withheld: 0, overQuota: 0, failed: 0 };
+  const sums: RestoreCounts = { restored: 0, present: 0, diverted: 0, overQuota: 0, failed: 0 };
   for (const selection of selections) {
     for await (const row of rowsOf<RestoreCounts>(connection, "DeletedEmail/restore", selection)) {
       for (const key of Object.keys(sums) as (keyof RestoreCounts)[]) sums[key] += row[key];

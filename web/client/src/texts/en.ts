@@ -28,7 +28,7 @@ export const en = {
     "You are signed out, but a message or change was not completed. Sign in again in this browser, and check Drafts.",
   // Recently deleted
   recentlyDeleted: "Recently deleted",
-  keptFor: "Deleted mail can be restored from “Recently deleted” for {period}.",
+  keptFor: "Deleted mail can be restored from “Recently deleted” for up to {period}.",
   nothingDeleted: "There is no mail to restore.",
   deletedOn: "Deleted {date}",
   withSubfolders: "Include subfolders",
@@ -36,8 +36,7 @@ export const en = {
   restoreFolder: "Restore folder",
   restoredCount: "Messages restored: {count}.",
   restorePresent: "Skipped because you still have them: {count}.",
-  restoreWithheld:
-    "Skipped because their folder is now shared with more people: {count}. Stop sharing it, then try again.",
+  restoreDiverted: "Put in “Recovered” because their folder is now shared with more people: {count}.",
   restoreOverQuota: "Skipped for lack of space: {count}. Delete other mail, then try again.",
   // Folders
   folders: "Folders",

@@ -24,8 +24,8 @@ import { Group } from "./settings-group.tsx";
 
 const OUTCOME_TEXTS = [
   ["restored", "restoredCount"],
+  ["diverted", "restoreDiverted"],
   ["present", "restorePresent"],
-  ["withheld", "restoreWithheld"],
   ["overQuota", "restoreOverQuota"],
   ["failed", "bulkRefused"],
 ] as const;

@@ -77,7 +77,7 @@ test("a folder that Thunderbird has deleted, and a message from Trash, come back
   await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, anna);
   await page.keyboard.press("Enter");
   await page.locator(".folders").getByRole("link", { name: "Recently deleted" }).click();
-  await page.getByText("for 14 days").waitFor();
+  await page.getByText("for up to 14 days").waitFor();
   const invoice = page.getByRole("checkbox", { name: /Maria Lenz · Invoice/ });
   await invoice.waitFor();
   await expectAccessibleInBothThemes(page);

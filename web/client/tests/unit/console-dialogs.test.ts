@@ -92,7 +92,7 @@ test("a lockout does not show a password that the server did not set", () => {
 });
 
 test("a restore of deleted mail follows every page, and sums them up", async (t) => {
-  const folder = { name: "Work", restored: 2, present: 1, withheld: 0, over_quota: 0, failed: 0, failure: null };
+  const folder = { name: "Work", restored: 2, present: 1, diverted: 0, over_quota: 0, failed: 0, failure: null };
   t.mock.method(globalThis, "fetch", async (_: unknown, request: RequestInit) => {
     const { cursor, selection } = JSON.parse(String(request.body));
     assert.deepEqual(selection, { address: USER, mailbox: "Work", since: Date.parse("2020-01-02T13:00Z") });

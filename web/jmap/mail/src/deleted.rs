@@ -11,7 +11,7 @@ use mailrook_kept_mail::{
     KeptMail, KeptMailServices, ListedMessage, RestoreCounts, Selection, keep_period,
 };
 use mailrook_namespaces::NamespaceCache;
-use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, StoreError};
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 use mailrook_types::{MailboxName, MessageId, Timestamp};
 use serde_json::{Value, json};
 
@@ -37,12 +37,6 @@ pub struct DeletedEmailMethods {
     pub tables: Arc<dyn SharedTables>,
     /// Cache of the namespace layouts.
     pub namespaces: NamespaceCache,
-}
-
-enum Method {
-    Count,
-    List(Selection, usize),
-    Restore(Selection),
 }
 
 impl Methods for DeletedEmailMethods {
@@ -74,22 +68,12 @@ impl DeletedEmailMethods {
         let account = context.account(account_id)?;
         let owner = self.directory.account_by_id(account).await.map_err(store_error)?;
         let owner = owner.ok_or_else(unknown_account)?;
-        let method = match name {
-            "DeletedEmail/policy" => {
-                arguments.finish()?;
-                let period = keep_period(&*self.directory, &owner).await.map_err(store_error)?;
-                return Ok(json!({"keepDays": period.as_secs() / 86_400}));
-            }
-            "DeletedEmail/count" => Method::Count,
-            "DeletedEmail/list" => Method::List(
-                take_selection(&mut arguments, context)?,
-                arguments.take_or("limit", LISTED_MAX)?.clamp(1, LISTED_MAX),
-            ),
-            "DeletedEmail/restore" => Method::Restore(take_selection(&mut arguments, context)?),
-            _ => return Err(MethodErrorType::UnknownMethod.into()),
-        };
+        if name == "DeletedEmail/policy" {
+            arguments.finish()?;
+            let period = keep_period(&*self.directory, &owner).await.map_err(store_error)?;
+            return Ok(json!({"keepDays": period.as_secs() / 86_400}));
+        }
         let cursor = arguments.take_optional::<Id>("cursor")?.as_ref().map(parse_id).transpose()?;
-        arguments.finish()?;
         let services = KeptMailServices {
             directory: &*self.directory,
             mailstore: &*self.mailstore,
@@ -97,38 +81,34 @@ impl DeletedEmailMethods {
             namespaces: &self.namespaces,
         };
         let kept = KeptMail::open(services, &owner, Timestamp::now()).await.map_err(store_error)?;
-        let (list, next) = method.run(&kept, cursor).await.map_err(store_error)?;
+        let (list, next) = match name {
+            "DeletedEmail/count" => {
+                arguments.finish()?;
+                let page = kept.count(cursor).await.map_err(store_error)?;
+                let row =
+                    |(folder, count): (MailboxName, u64)| json!({"folder": folder, "count": count});
+                (Vec::from_iter(page.items.into_iter().map(row)), page.next)
+            }
+            "DeletedEmail/list" => {
+                let limit = arguments.take_or("limit", LISTED_MAX)?.clamp(1, LISTED_MAX);
+                let selection = read_selection(arguments, context)?;
+                let page = kept.list(&selection, cursor, limit).await.map_err(store_error)?;
+                (page.items.iter().map(message_value).collect(), page.next)
+            }
+            "DeletedEmail/restore" => {
+                let selection = read_selection(arguments, context)?;
+                let page = kept.restore(&selection, cursor, false).await.map_err(store_error)?;
+                (page.items.into_iter().map(counts_value).collect(), page.next)
+            }
+            _ => return Err(MethodErrorType::UnknownMethod.into()),
+        };
         Ok(json!({"list": list, "cursor": next.map(email_id)}))
     }
 }
 
-impl Method {
-    async fn run(
-        self,
-        kept: &KeptMail<'_>,
-        cursor: Option<MessageId>,
-    ) -> Result<(Vec<Value>, Option<MessageId>), StoreError> {
-        Ok(match self {
-            Method::Count => {
-                let page = kept.count(cursor).await?;
-                let row =
-                    |(folder, count): (MailboxName, u64)| json!({"folder": folder, "count": count});
-                (page.items.into_iter().map(row).collect(), page.next)
-            }
-            Method::List(selection, limit) => {
-                let page = kept.list(&selection, cursor, limit).await?;
-                (page.items.iter().map(message_value).collect(), page.next)
-            }
-            Method::Restore(selection) => {
-                let page = kept.restore(&selection, cursor, false).await?;
-                (page.items.into_iter().map(counts_value).collect(), page.next)
-            }
-        })
-    }
-}
-
-fn take_selection(
-    arguments: &mut Arguments,
+/// Reads the last arguments of a call.
+fn read_selection(
+    mut arguments: Arguments,
     context: &CallContext,
 ) -> Result<Selection, MethodError> {
     let ids: Option<Vec<Id>> = arguments.take_optional("ids")?;
@@ -136,15 +116,16 @@ fn take_selection(
         let text = "more ids than maxObjectsInSet: split them, or name a folder";
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
-    Ok(Selection {
+    let selection = Selection {
         messages: ids
             .map(|ids| ids.iter().map(parse_id).collect::<Result<Vec<_>, _>>())
             .transpose()?,
         folder: arguments.take_optional("folder")?,
         with_subfolders: arguments.take_or("withSubfolders", false)?,
-        since: arguments.take_optional::<UtcDate>("after")?.map(|date| date.0),
-        until: arguments.take_optional::<UtcDate>("before")?.map(|date| date.0),
-    })
+        ..Selection::default()
+    };
+    arguments.finish()?;
+    Ok(selection)
 }
 
 fn parse_id(id: &Id) -> Result<MessageId, MethodError> {
@@ -168,7 +149,7 @@ fn counts_value((folder, counts): (MailboxName, RestoreCounts)) -> Value {
         "folder": folder,
         "restored": counts.restored,
         "present": counts.present,
-        "withheld": counts.withheld,
+        "diverted": counts.diverted,
         "overQuota": counts.over_quota,
         "failed": counts.failed,
         "failure": counts.failure,

@@ -34,7 +34,7 @@ async fn help_desk_restores_deleted_mail_and_sees_only_counts() {
     store.write_account(&mut sequence, account, remove).await.unwrap().unwrap();
 
     let sent = json!([{
-        "name": "Sent", "restored": 1, "present": 0, "withheld": 0, "over_quota": 0, "failed": 0,
+        "name": "Sent", "restored": 1, "present": 0, "diverted": 0, "over_quota": 0, "failed": 0,
         "failure": null,
     }]);
     for (selection, dry_run, folders) in [

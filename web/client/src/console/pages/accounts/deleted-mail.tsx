@@ -16,7 +16,7 @@ import {
   useLoad,
 } from "../../kit/index.ts";
 
-const COUNTS = ["restored", "present", "withheld", "over_quota", "failed"] as const;
+const COUNTS = ["restored", "present", "diverted", "over_quota", "failed"] as const;
 
 /** Sends the request for every page, and sums up the counts. */
 async function restorePages(selection: Request<"restore-deleted">["selection"], dry_run: boolean) {
@@ -34,11 +34,11 @@ async function restorePages(selection: Request<"restore-deleted">["selection"], 
   }
 }
 
-function refusals({ withheld, over_quota, failed, failure }: DeletedFolder): string {
+function remarks({ diverted, over_quota, failed, failure }: DeletedFolder): string {
   return [
-    withheld > 0 && `${withheld}: remove the shares of the mailbox’s new readers`,
-    over_quota > 0 && `${over_quota}: raise the quota`,
-    failed > 0 && `${failed}: ${failure}`,
+    diverted > 0 && `${diverted} below Recovered: the mailbox has gained readers`,
+    over_quota > 0 && `${over_quota} refused: raise the quota`,
+    failed > 0 && `${failed} refused: ${failure}`,
   ]
     .filter(Boolean)
     .join("; ");
@@ -49,7 +49,7 @@ function tableOf(rows: DeletedFolder[], title: string) {
     { title: "Mailbox", value: (row) => row.name },
     { title, value: (row) => row.restored, numeric: true },
     { title: "Still there", value: (row) => row.present, numeric: true },
-    { title: "Refused", value: refusals },
+    { title: "Remarks", value: remarks },
   ];
   return { label: "Deleted mail", empty: "There is no such deleted mail.", columns, rows };
 }
@@ -98,7 +98,7 @@ export function DeletedMailTab({ address }: { address: string }) {
         {({ days, rows }) =>
           days > 0 ? (
             <>
-              <p>Deleted mail is kept for {plural(days, "day")}.</p>
+              <p>Deleted mail is kept for up to {plural(days, "day")}.</p>
               <Table {...tableOf(rows, "To restore")} actions={({ name }) => button("Restore", name)} />
             </>
           ) : (
