@@ -76,7 +76,7 @@ pub use member_list::{MemberInfo, MemberList};
 pub use move_metrics::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
 pub use node_config::NodeConfig;
 pub use node_report::NodeReport;
-pub use pair::{SETTING_PRIMARY, announce_primary, fetch_primary, read_primary, set_primary};
+pub use pair::{SETTING_PRIMARY, announce_primary, fetch_primary, set_primary};
 pub use partner_admission::{Absence, PartnerAdmission};
 pub use peer_admission::PeerAdmission;
 pub use peer_service::{PeerService, PeerServices, call_peer};

@@ -2,8 +2,7 @@
 //! the controller keeps in line with the members.
 
 use mailrook_cluster::{Node, Pair};
-use mailrook_kv::ReadView;
-use mailrook_meta::{NodeRecord, answer_query, meta_command, meta_query};
+use mailrook_meta::{NodeRecord, meta_command};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_transport::{ClusterNetwork, NodeName};
 use mailrook_types::NodeId;
@@ -37,12 +36,6 @@ pub async fn set_primary(
     let value = primary.map(|node| node.0.to_string().into_bytes());
     let written = directory.write(meta_command::put_setting(SETTING_PRIMARY.into(), value)).await?;
     written.map_err(|refusal| StoreError::Internal(refusal.to_string()))
-}
-
-/// Reads the primary from a replica of the meta group, without a quorum.
-pub fn read_primary(view: &dyn ReadView) -> Option<NodeId> {
-    let call = meta_query::setting(SETTING_PRIMARY.into());
-    decode(call.decoder.decode(answer_query(view, 0, &call.request).ok()?).ok()??)
 }
 
 /// Like [`set_primary`], but returns only once the reachable storage nodes have saved the mode, so
