@@ -217,6 +217,12 @@ impl RecoveryAgent {
             }
             Request::Describe | Request::DescribeToPartner => return self.describe(access).await,
             Request::Keep => return self.keep().await.map(|()| Response::Done),
+            // A merge must not end before this node has stopped recording that one is due.
+            Request::ReadFork { .. }
+                if self.record().is_some_and(|record| record.stage == Stage::Applied) =>
+            {
+                return Err(RecoveryError::Interrupted("the takeover is not recorded yet".into()));
+            }
             Request::ReadFork { shard, offset } => {
                 let files = self.files.clone();
                 return blocking(move || files.read_fork(shard, offset).map(Response::Page)).await;

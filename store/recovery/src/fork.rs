@@ -128,3 +128,47 @@ impl RecoveryAgent {
         Ok(forks.into_iter().min_by_key(|fork| fork.position.index))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use futures::FutureExt;
+    use mailrook_types::Timestamp;
+
+    use super::*;
+    use crate::{LocalReplicas, Member, NodeAccess, Plan, Stage};
+
+    #[test]
+    fn fork_is_withheld_until_the_directory_has_recorded_the_takeover() {
+        let (node, path) = (NodeId(1), PathBuf::new);
+        let files = RecoveryFiles { store: path(), cluster: path(), recovery: path() };
+        let agent = RecoveryAgent::new(files, || {});
+        let plan = Plan {
+            id: 1,
+            survivors: [node].into(),
+            lost: BTreeMap::new(),
+            old_copies: BTreeSet::new(),
+            groups: [ShardId::META].into(),
+            replaces_site: false,
+            pair: None,
+        };
+        agent.resume(Some(PlanRecord {
+            node,
+            plan,
+            stage: Stage::Applied,
+            changed: Timestamp(0),
+            decision: None,
+            set_aside: BTreeSet::new(),
+            lost: BTreeMap::new(),
+            terms: BTreeMap::new(),
+            absence: None,
+        }));
+        let member = Member { name: "n1".to_owned(), address: String::new() };
+        let replicas = LocalReplicas::Unusable;
+        let access = NodeAccess { identity: (1, node), member, replicas, peers: None };
+        agent.attach(access).now_or_never().unwrap().unwrap();
+        let reply = agent.fetch_fork(&[NodeId(1)], ShardId::META).now_or_never().unwrap();
+        assert!(reply.is_err_and(|error| error.is_temporary()));
+    }
+}
