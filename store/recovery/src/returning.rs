@@ -109,8 +109,26 @@ impl RecoveryAgent {
         FormerPrimary::forget(client, record.node).await.map_err(RecoveryError::failed)?;
         *self.merge_error.lock() = None;
         sleep(REUSED_WITHIN.saturating_sub(Timestamp::now().distance(merged_at))).await;
+        self.discard_merged_tables(client).await
+    }
+
+    /// Deletes the tables that no replica has taken. They may be the last copy of the mail while the
+    /// other node is away, or if this one has gone on without it before it had caught up.
+    async fn discard_merged_tables(&self, client: &StoreClient) -> Result<(), RecoveryError> {
+        let mut retry = RETRY;
+        while FormerPrimary::read(client).await.is_err() {
+            sleep(retry.next_delay()).await;
+        }
         let node = self.access()?.node()?;
-        blocking(move || node.delete_merged_tables().map_err(RecoveryError::failed)).await
+        // The plans from before the return were given up.
+        let has_recovered = self.record().is_some_and(|record| !record.terms.is_empty());
+        blocking(move || {
+            if has_recovered {
+                node.quarantine_merged_tables().map_err(RecoveryError::failed)?;
+            }
+            node.delete_merged_tables().map_err(RecoveryError::failed)
+        })
+        .await
     }
 
     /// Runs the merger, and returns the lines on what is left.
@@ -136,6 +154,13 @@ impl RecoveryAgent {
         let (node, work_dir) = (access.node()?, self.files().merge_folder());
         let left = blocking(move || {
             fs::create_dir_all(&work_dir).map_err(RecoveryError::failed)?;
+            // Without the directory's record, a missing one does not show that a shard is new.
+            let is_new = |shard: &&ShardId| {
+                forks.contains_key(&ShardId::META) && !forks.contains_key(*shard)
+            };
+            for shard in tables.keys().filter(is_new) {
+                node.forget_former_group(*shard).map_err(RecoveryError::failed)?;
+            }
             let mut outcome = run_merger(&*merger, &tables, forks, &work_dir)?;
             let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
             outcome.damaged.extend(known.map(|(shard, _)| *shard));

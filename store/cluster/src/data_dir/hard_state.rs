@@ -341,6 +341,13 @@ impl HardStateGuard {
         })
     }
 
+    /// Durably forgets the vote of a dropped replica.
+    pub(crate) fn forget_dropped_vote(&self, shard: ShardId) -> io::Result<()> {
+        self.update(|hard_state| {
+            hard_state.dropped_votes.entry(shard).and_modify(|vote| *vote = None);
+        })
+    }
+
     fn update(&self, change: impl FnOnce(&mut HardState)) -> io::Result<()> {
         let _one = self.writing.lock();
         let before = self.content();

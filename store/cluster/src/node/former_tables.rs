@@ -111,6 +111,16 @@ impl Node {
         mark_damaged(&self.inner.dir.former_path(UNMERGED, shard))
     }
 
+    /// Lets the node create a group with the number of one that only its former history had. The call
+    /// blocks.
+    ///
+    /// # Errors
+    /// Fails if the hard state cannot be written.
+    pub fn forget_former_group(&self, shard: ShardId) -> Result<(), NodeOpenError> {
+        let forgotten = self.inner.hard_state.forget_dropped_vote(shard);
+        forgotten.map_err(|source| io_error("writing", &self.inner.dir.hard_state_path(), source))
+    }
+
     /// Lets the node take replicas again, which start from the merged tables. Those must be closed.
     /// The call blocks.
     ///
@@ -138,6 +148,20 @@ impl Node {
     pub fn delete_merged_tables(&self) -> Result<(), NodeOpenError> {
         let folder = self.inner.dir.root().join(MERGED);
         if folder.exists() { remove_all(&folder) } else { Ok(()) }
+    }
+
+    /// Moves the merged tables that no replica has taken to the quarantine. The call blocks.
+    ///
+    /// # Errors
+    /// Fails if files cannot be moved.
+    pub fn quarantine_merged_tables(&self) -> Result<(), NodeOpenError> {
+        let dir = &self.inner.dir;
+        for entry in fs::read_dir(dir.root().join(MERGED)).into_iter().flatten().flatten() {
+            if let Ok(shard) = entry.file_name().to_string_lossy().parse() {
+                dir.quarantine_tables(ShardId(shard), &entry.path())?;
+            }
+        }
+        Ok(())
     }
 
     fn unmerged_paths(&self) -> Vec<(ShardId, PathBuf)> {

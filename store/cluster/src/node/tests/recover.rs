@@ -424,6 +424,19 @@ async fn former_tables_have_the_whole_log_and_seed_the_next_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn merged_tables_outlive_their_deletion_in_the_quarantine() {
+    let stopped = Stopped::new().await;
+    let dir = stopped.dir.path();
+    give_up(dir);
+    let node = start(dir).await;
+    node.release_former_tables().unwrap();
+    node.quarantine_merged_tables().unwrap();
+    node.delete_merged_tables().unwrap();
+    assert!(dir.join("quarantine/group-1-1/current").exists());
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn damaged_former_tables_are_quarantined_with_their_log() {
     let stopped = Stopped::new().await;
     let (dir, tail) = (stopped.dir.path(), stopped.add_tail());
