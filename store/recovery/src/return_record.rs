@@ -45,6 +45,11 @@ impl ReturnRecord {
 }
 
 impl RecoveryFiles {
+    /// True if the node has ever given up its replicas after a takeover.
+    pub fn has_returned(&self) -> bool {
+        matches!(self.load_return(), Ok(Some(_)))
+    }
+
     pub(crate) fn load_return(&self) -> Result<Option<ReturnRecord>, RecoveryError> {
         self.read_own(&self.return_path(), ReturnRecord::decode, |record| record.node)
     }

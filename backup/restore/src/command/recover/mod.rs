@@ -201,17 +201,19 @@ impl Recover<'_> {
             groups.into_iter().partition(has_source);
         if sourceless.contains(&ShardId::META) {
             return Err(refused(format!(
-                "no node that answers has an intact account directory. {} Nothing was changed",
-                backup.advice()
+                "no node that answers has an intact account directory. {}{} Nothing was changed",
+                backup.advice(),
+                self.former_tables_note()
             )));
         }
         // The other node would return only to give up the last replica of these.
         if survey.pair().is_some() && !groups.is_empty() && !sourceless.is_empty() {
             return Err(refused(format!(
-                "the standby cannot take over, because it has no complete copy of {}. {} Nothing \
+                "the standby cannot take over, because it has no complete copy of {}. {}{} Nothing \
                  was changed",
                 list_shards(&Vec::from_iter(sourceless)),
-                backup.advice()
+                backup.advice(),
+                self.former_tables_note()
             )));
         }
         summary.unavailable = sourceless;

@@ -21,6 +21,19 @@ impl Recover<'_> {
         summary.finish()
     }
 
+    /// Says where a node that has returned keeps the mail that a recovery cannot use.
+    pub(super) fn former_tables_note(&self) -> String {
+        if !self.files.has_returned() {
+            return String::new();
+        }
+        format!(
+            " If this node has not caught up since its return, try to start the other one. This \
+             node's earlier mail is in {}, below `unmerged`, `merged` and `groups/*/staging`: keep \
+             a copy of that directory.",
+            self.files.store.display()
+        )
+    }
+
     /// Lists what the merges of returned nodes have left, and has `status` forget it. A run that has
     /// recovered something leaves that to the next.
     pub(super) fn dismiss_unmerged(
@@ -53,10 +66,15 @@ pub(super) fn describe_pair(survey: &Survey<'_>, plan: &Plan, pair: PairPlan) ->
     }
     let latest = plan.groups.iter().filter_map(|shard| survey.latest_replica(*shard));
     let latest = Timestamp(latest.map(|(_, replica)| replica.log_time_ms).max().unwrap_or(0));
-    let heard = survey.nodes.get(&pair.stays).and_then(|node| node.synced).unwrap_or(latest);
+    let synced = survey.nodes.get(&pair.stays).and_then(|node| node.synced);
+    // The latest entry of one group says nothing about the others.
+    let doubt = match synced {
+        Some(_) => "",
+        None => " The standby has not caught up since it started, so it may lack earlier mail too.",
+    };
     format!(
         "{stays} takes over as the primary, and restarts. It last heard from {absent} at {}. \
-         Anything later may be missing until {absent} returns, as the standby, and is merged.",
-        heard.rfc3339()
+         Anything later may be missing until {absent} returns, as the standby, and is merged.{doubt}",
+        synced.unwrap_or(latest).rfc3339()
     )
 }
