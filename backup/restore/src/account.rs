@@ -16,7 +16,7 @@ use super::{
     contacts::restore_contacts,
     counterparts::Counterparts,
     current_names::CurrentNames,
-    error::RestoreError,
+    error::{RestoreError, failed},
     live_account::LiveAccount,
     live_directory::{LiveDirectory, is_same_account},
     mail_transfer::MailTransfer,
@@ -52,7 +52,8 @@ const RESTRICTIONS: [PolicyKind; 9] = [
 /// Settings for restoring one or more accounts.
 #[derive(Clone, Copy)]
 pub(super) struct AccountRestore<'a> {
-    pub(super) source: &'a RepositorySource,
+    /// `None` if the mail comes from a node's tables.
+    pub(super) source: Option<&'a RepositorySource>,
     pub(super) directory: &'a DirectoryState<'a>,
     pub(super) live: &'a LiveDirectory,
     pub(super) selection: &'a Selection,
@@ -65,7 +66,12 @@ pub(super) struct AccountRestore<'a> {
     pub(super) monitor: Option<&'a RestoreMonitor>,
 }
 
-impl AccountRestore<'_> {
+impl<'a> AccountRestore<'a> {
+    /// Returns the backup, for the steps that cannot do without one.
+    pub(super) fn backup(&self) -> Result<&'a RepositorySource, RestoreError> {
+        self.source.ok_or_else(|| failed("this step needs a backup"))
+    }
+
     /// Restores the account that has or had `address`, or only its contents `into` another one.
     pub(super) fn restore_address(
         &self,
@@ -164,7 +170,8 @@ impl AccountRestore<'_> {
             Some(_) => by_address.or(by_id),
             None => by_id.or(by_address),
         };
-        record.ok_or_else(|| self.directory.no_account(address, &self.source.target_time_text()))
+        let backup = self.backup()?;
+        record.ok_or_else(|| self.directory.no_account(address, &backup.target_time_text()))
     }
 
     /// Current address of the account that receives the mail; `None` if the account must be
@@ -199,7 +206,7 @@ impl AccountRestore<'_> {
         let is_recreated = self.recreates(record, destination)?;
         let is_in_place = self.into_folder.is_none() && self.is_own(record, destination)?;
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
-        self.selection.read_account(self.source, place, |state| {
+        self.selection.read_account(self.backup()?, place, |state| {
             let had = self.selection.candidates(state)?;
             let names: Vec<&str> = had.iter().map(|of| of.info.name.as_str()).collect();
             if let Some(folder) = &self.selection.folder
@@ -210,7 +217,7 @@ impl AccountRestore<'_> {
                 return Err(RestoreError::Refused(format!(
                     "{} had no mailbox {folder:?} {}; it had: {}",
                     record.address,
-                    self.source.target_time_text(),
+                    self.backup()?.target_time_text(),
                     names.join(", ")
                 )));
             }

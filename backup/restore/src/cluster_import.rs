@@ -177,7 +177,7 @@ pub(super) fn import_cluster(
     let is_divided = is_part(import, source);
     let imported = import.groups().map(GroupImport::shard).collect();
     let groups = if is_divided { backed_up } else { imported };
-    seal_directory(meta, sealing, (groups, is_divided), later_legal_holds(source, &accounts)?)?;
+    seal_directory(meta, sealing, (groups, is_divided), later_legal_holds(source, &accounts)?.0)?;
     Ok(losses)
 }
 

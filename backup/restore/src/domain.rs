@@ -196,7 +196,7 @@ fn restore_names(
     if past.is_empty() {
         return Err(RestoreError::Refused(format!(
             "the domain {domain} did not exist {}: select another time with --at",
-            restore.source.target_time_text()
+            restore.backup()?.target_time_text()
         )));
     }
     if restore.live.has_domain(domain) {

@@ -25,8 +25,13 @@ impl AccountRestore<'_> {
             Selection { deleted_since: Some(Timestamp(i64::MIN)), ..self.selection.clone() };
         let mut period: Option<RepositorySource> = None;
         loop {
-            let source = period.as_ref().unwrap_or(self.source);
-            let search = AccountRestore { source, selection: &selection, dry_run: true, ..*self };
+            let source = period.as_ref().unwrap_or(self.backup()?);
+            let search = AccountRestore {
+                source: Some(source),
+                selection: &selection,
+                dry_run: true,
+                ..*self
+            };
             let deleted = match search.run(record, Some(destination)) {
                 // An older period may be damaged, or encrypted for another key.
                 Err(RestoreError::Damaged(_) | RestoreError::Failed(_)) if period.is_some() => {
@@ -59,7 +64,7 @@ impl AccountRestore<'_> {
         if report.selected > 0 {
             return Ok(());
         }
-        let (address, time) = (&record.address, self.source.target_time_text());
+        let (address, time) = (&record.address, self.backup()?.target_time_text());
         Err(failed(match self.selection.deleted_since {
             Some(since) => format!(
                 "nothing was restored: {time}, {address} had deleted no matching message since \

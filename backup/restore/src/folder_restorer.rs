@@ -67,7 +67,7 @@ impl FolderRestorer {
             directory.report(&mut losses)?;
             let server = &AdminConnection::new(AdminClient::new(&self.config.admin.socket));
             let restore = AccountRestore {
-                source: &source,
+                source: Some(&source),
                 directory,
                 live: &LiveDirectory::load(server)?,
                 selection: &Selection {
@@ -139,7 +139,7 @@ fn find_record(
     {
         return Ok(record);
     }
-    let time = restore.source.target_time_text();
+    let time = restore.backup()?.target_time_text();
     let Some(record) = directory.account(address)? else {
         return Err(failed(format!(
             "the backup has no account {address} {time}: choose another time"

@@ -9,10 +9,11 @@ use super::{account_state::DirectoryState, error::RestoreError, source::GroupSou
 
 /// Returns the commands that give a directory with these `accounts` the legal holds of the latest
 /// recovery point. The directory refuses those that it has, and those of a domain that it lacks.
+/// Also returns the cause if the later backups cannot be read in full.
 pub(super) fn later_legal_holds(
     source: &dyn GroupSource,
     accounts: &[AccountRecord],
-) -> Result<Vec<MetaCommand>, RestoreError> {
+) -> Result<(Vec<MetaCommand>, Option<String>), RestoreError> {
     let read = |latest: &DirectoryState<'_>| {
         let mut commands = Vec::new();
         for hold in
@@ -29,14 +30,14 @@ pub(super) fn later_legal_holds(
             let change = PolicyChange { key, version_before: Some(0), value };
             commands.push(MetaCommand::ChangePolicies(vec![change]));
         }
-        Ok(commands)
+        Ok((commands, latest.gap.as_ref().map(|gap| gap.cause.clone())))
     };
     let commands = source.latest().and_then(|latest| {
-        latest.map_or(Ok(Vec::new()), |latest| DirectoryState::salvage(&*latest, read))
+        latest.map_or(Ok((Vec::new(), None)), |latest| DirectoryState::salvage(&*latest, read))
     });
     match commands {
         // The earlier time may have been chosen because the later backups cannot be read.
-        Err(RestoreError::Damaged(_) | RestoreError::Failed(_)) => Ok(Vec::new()),
+        Err(RestoreError::Damaged(why) | RestoreError::Failed(why)) => Ok((Vec::new(), Some(why))),
         commands => commands,
     }
 }

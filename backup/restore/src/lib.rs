@@ -2,7 +2,8 @@
 //!
 //! These commands open the repository directly, with the secret key that no server stores. Accounts
 //! and domains are restored through the admin API of a running server; a cluster is restored into a
-//! new data directory. [`FolderRestorer`] runs the same code inside a server, for the admin console.
+//! new data directory. [`FolderRestorer`] runs the same code inside a server, for the admin console,
+//! and [`TableMerger`] for the return of a former primary.
 //!
 //! *Architecture Invariant:* this crate starts no server and joins no Raft group. It does not know which user the server
 //! runs as. Only the module `command` knows the command line.
@@ -70,4 +71,4 @@ pub use self::command::{
     BackupCommand, PrepareDataDir, RecoverArguments, RecoveryAdvice, RestoreCommand,
     recovery_files, run_backup, run_recover, run_restore,
 };
-pub use self::folder_restorer::FolderRestorer;
+pub use self::{folder_restorer::FolderRestorer, merge::returned::TableMerger};

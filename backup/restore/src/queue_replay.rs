@@ -9,7 +9,7 @@ use std::{
 };
 
 use mailrook_cluster::ImportedEntry;
-use mailrook_kv::{ReadView, StateMachine, WriteOverlay};
+use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
 use mailrook_mailbox::{AccountReplay, ShardStateMachine, begin_partial_replay, queue_keys};
 use mailrook_store_api::shard::{
     BodyChunk, BodySource, DeliveryJobInfo, NewQueuedMessage, QueueCommand, QueuedMessageId,
@@ -18,7 +18,7 @@ use mailrook_store_api::shard::{
 use mailrook_types::{AccountId, ShardId, UploadId};
 
 use super::{
-    error::RestoreError,
+    error::{RestoreError, damaged},
     log_replay::{LogGap, decode, visit_until_gap},
     offline_commands::{commit, execute, read_queue, read_shard},
     shard_view::{BackupView, LoadedRecords},
@@ -28,7 +28,8 @@ use super::{
 /// Replayed queue of one shard.
 pub(super) struct PastQueue<'a> {
     view: &'a dyn ReadView,
-    base: &'a BackupView<'a>,
+    /// Backup underlying the view, if any.
+    base: Option<&'a BackupView<'a>>,
     /// Gap in the archived log at which the replay stopped.
     pub(super) gap: Option<LogGap>,
 }
@@ -41,7 +42,12 @@ pub(crate) fn queued_jobs(
     PastQueue::with(source, shard, |queue| queue.jobs())
 }
 
-impl PastQueue<'_> {
+impl<'a> PastQueue<'a> {
+    /// Reads the queue in a shard's state.
+    pub(super) fn of_view(view: &'a dyn ReadView) -> PastQueue<'a> {
+        PastQueue { view, base: None, gap: None }
+    }
+
     /// Replays the queue, and passes it to `read`.
     pub(super) fn with<T>(
         source: &dyn GroupSource,
@@ -65,7 +71,7 @@ impl PastQueue<'_> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        read(&PastQueue { view: &view, base: &base, gap })
+        read(&PastQueue { view: &view, base: Some(&base), gap })
     }
 
     /// All jobs, ascending by ID.
@@ -73,7 +79,7 @@ impl PastQueue<'_> {
         let (mut jobs, mut after) = (Vec::new(), None);
         loop {
             let page = read_queue(self.view, 0, queue_query::list(after, None, JOBS_LISTED_MAX));
-            let (page, next) = page.map_err(|error| self.base.explain(error))?;
+            let (page, next) = page.map_err(|error| self.explain(error))?;
             jobs.extend(page);
             after = next;
             if after.is_none() {
@@ -87,15 +93,22 @@ impl PastQueue<'_> {
         &self,
         id: QueuedMessageId,
     ) -> Result<(QueuedMessageInfo, Vec<BodyChunk>), RestoreError> {
-        let lost = || RestoreError::Damaged("it is missing from the backup".to_owned());
+        let lost = || RestoreError::Damaged("it is missing or damaged".to_owned());
         let message = read_queue(self.view, 0, queue_query::message(id));
-        let message = *message.map_err(|error| self.base.explain(error))?.ok_or_else(lost)?;
+        let message = *message.map_err(|error| self.explain(error))?.ok_or_else(lost)?;
         let count = message.size.div_ceil(BodyChunk::RAW_LEN as u32);
         let chunks = match read_shard(self.view, 0, shard_query::chunks(message.hash, 0, count)) {
             Ok(Some(chunks)) => chunks,
-            _ => self.base.source.find_body(&message.hash)?.ok_or_else(lost)?.chunks,
+            _ => {
+                let backup = self.base.ok_or_else(lost)?.source;
+                backup.find_body(&message.hash)?.ok_or_else(lost)?.chunks
+            }
         };
         Ok((message, chunks))
+    }
+
+    fn explain(&self, error: KvError) -> RestoreError {
+        self.base.map_or_else(|| damaged(&error), |base| base.explain(&error))
     }
 }
 

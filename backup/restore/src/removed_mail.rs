@@ -84,14 +84,14 @@ impl AccountRestore<'_> {
         let records = match cache.get() {
             Some(records) => records,
             None => {
-                let records = last_records(self.source)?;
+                let records = last_records(self.backup()?)?;
                 cache.get_or_init(|| records)
             }
         };
         let Some(last) = records.get(&(record.id, record.created.0)) else {
             return Ok(RemovedBodies::new());
         };
-        let (source, place) = (self.source.at(last.last_seen)?, (last.record.shard, record.id));
+        let (source, place) = (self.backup()?.at(last.last_seen)?, (last.record.shard, record.id));
         AccountState::salvage(&source, place, None, |state| state.removed_bodies())
     }
 }

@@ -9,6 +9,7 @@ mod kept_mail;
 mod lost_bodies;
 mod merge;
 mod parts;
+mod returned;
 mod timelines;
 
 use std::collections::BTreeMap;

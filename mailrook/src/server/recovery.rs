@@ -6,28 +6,18 @@ use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_cluster::{Node, QuorumRecovery, simulation::run_blocking};
 use mailrook_config::Config;
 use mailrook_recovery::{
-    HistoryMerger, LocalReplicas, Member, MergeOutcome, NodeAccess, RecoveryAgent, RecoveryProblem,
-    ReturnedTables,
+    HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem,
 };
-use mailrook_restore::recovery_files;
+use mailrook_restore::{TableMerger, recovery_files};
 
 use super::{StartOptions, cluster_links::ClusterLinks, early_listeners::EarlyListeners};
 
 /// Maximum number of lines on unmerged changes in `status`.
 const LINES_SHOWN: usize = 10;
 
-/// Merger that keeps a returned node's tables as they are.
-struct NoMerger;
-
-impl HistoryMerger for NoMerger {
-    fn merge(&self, _tables: &ReturnedTables<'_>) -> Result<MergeOutcome, String> {
-        Err("this build cannot merge".to_owned())
-    }
-}
-
 /// Creates the merger of this node's history after a takeover.
-pub(super) fn merger(_config: &Config) -> Arc<dyn HistoryMerger> {
-    Arc::new(NoMerger)
+pub(super) fn merger(config: &Config) -> Arc<dyn HistoryMerger> {
+    Arc::new(TableMerger { socket: config.admin.socket.clone() })
 }
 
 /// Creates the agent, which restarts the server by way of an ordinary shutdown.

@@ -28,6 +28,7 @@ use crate::{
     },
     cluster_part::ClusterPart,
     error::{RestoreError, failed},
+    later_legal_holds::later_legal_holds,
     point_in_time,
     repository::RepositorySource,
 };
@@ -283,6 +284,12 @@ fn restore(
     let losses =
         import_cluster(&import, source, &|text| progress.show(text), &on_damage, &sealing)?;
     drop(progress);
+    if let (_, Some(why)) = later_legal_holds(source, &[])? {
+        context.output.warn(&format!(
+            "later legal holds may be missing, because the later backups cannot be read: {why}. \
+             Check `mailrook legal-hold list` before users connect"
+        ));
+    }
     plan.check_unchanged(source)?;
     source.warn_if_short(context);
     let (held, held_count) = held_jobs(&import, HELD_SHOWN)?;

@@ -50,7 +50,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
         let mut losses = Losses::default();
         directory.report(&mut losses)?;
         let restore = AccountRestore {
-            source: &source,
+            source: Some(&source),
             directory,
             live: &LiveDirectory::load(server)?,
             selection: &Selection::default(),

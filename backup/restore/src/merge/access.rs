@@ -65,7 +65,7 @@ pub(crate) struct AccessComparison<'a> {
     pub(crate) at_fork: Option<&'a DirectoryState<'a>>,
     pub(crate) at_end: &'a DirectoryState<'a>,
     pub(crate) fork_time: Option<Timestamp>,
-    /// Log time of the last change that `at_end` has.
+    /// Log time of the last change that `at_end` has, or of the fork if both histories ran at once.
     pub(crate) end_time: Timestamp,
     /// Accounts that have ended a session after the fork.
     pub(crate) signed_out: HashSet<AccountId>,

@@ -23,7 +23,7 @@ use crate::{
     comparison::{MessageMark, PresentMessages},
     current_names::CurrentNames,
     dkim::restore_keys,
-    error::{RestoreError, failed},
+    error::RestoreError,
     kept_mail::retain_messages,
     live_account::LiveAccount,
     live_directory::{is_same_account, is_staging_address},
@@ -104,7 +104,7 @@ impl<'a> AccountMerge<'a> {
     /// Gives an account its new messages, and recreates it if it is new itself.
     pub(super) fn merge(&mut self, record: &AccountRecord) -> Result<(), RestoreError> {
         let (restore, address) = (self.restore, &record.address);
-        let at = point_in_time::argument(restore.source.target_time());
+        let at = point_in_time::argument(self.past.source.target_time());
         let command = format!("mailrook restore account {address} --key FILE --at {at} --into");
         let merged = match restore.live.locate(record, restore.server) {
             Ok(Some(destination)) => self.transfer(record, Some(&destination)),
@@ -143,7 +143,7 @@ impl<'a> AccountMerge<'a> {
             Some(Fork::At(point)) if !self.is_new(record)? => Some((&point.source, shard)),
             // The cluster has had all that the history has.
             Some(Fork::Absent) if shard == record.shard && !self.is_new(record)? => {
-                Some((self.restore.source, shard))
+                Some((self.past.source, shard))
             }
             _ => None,
         })
@@ -164,7 +164,7 @@ impl<'a> AccountMerge<'a> {
         let mut live = LiveAccount::new(owner.address.clone(), restore.server);
         live.list_mailboxes()?;
         AccountState::salvage(source, (shard, record.id), None, |at_fork| {
-            AccountState::salvage(restore.source, (record.shard, record.id), None, |at_end| {
+            AccountState::salvage(restore.backup()?, (record.shard, record.id), None, |at_end| {
                 // In a damaged account, everything would look revoked.
                 if let Some(problem) = at_end.replay.problems.first() {
                     return Err(RestoreError::Damaged(problem.clone()));
@@ -199,7 +199,7 @@ impl<'a> AccountMerge<'a> {
         target.monitor = restore.monitor;
         let mut result = AccountReport::new(address.clone(), restore.dry_run);
         let sent =
-            AccountState::salvage(restore.source, (record.shard, record.id), None, |state| {
+            AccountState::salvage(restore.backup()?, (record.shard, record.id), None, |state| {
                 result.losses.extend(state.replay.problems.iter().cloned());
                 let (mut had, mut present) = (state.contents()?, PresentMessages::default());
                 let shares = PastShares::load(restore, record, address)?;
@@ -310,7 +310,7 @@ pub(super) fn repair(
     };
     let mut result = AccountReport::new(address.clone(), restore.dry_run);
     let repaired =
-        AccountState::salvage(restore.source, (record.shard, record.id), None, |state| {
+        AccountState::salvage(restore.backup()?, (record.shard, record.id), None, |state| {
             let mut transfer = MailTransfer {
                 restore,
                 state,
@@ -332,7 +332,7 @@ pub(super) fn repair(
 }
 
 impl MergeReport {
-    fn add(&mut self, account: &AccountReport) {
+    pub(super) fn add(&mut self, account: &AccountReport) {
         let about = |text: &String| format!("{}: {text}", account.address);
         let notes = account.notes.iter().chain(&account.share_notes).chain(&account.skipped);
         self.notes.extend(notes.map(about));
@@ -356,7 +356,7 @@ pub(crate) fn keep_new(had: &mut Vec<PastMailbox>, old: &HashSet<MessageMark>) {
 
 /// Diverts mail from folders that have gained readers. Gives each folder a new UIDVALIDITY in case
 /// it is created, because both histories may have assigned UIDs under the old one.
-fn choose_folders(
+pub(super) fn choose_folders(
     had: &mut [PastMailbox],
     target: &LiveAccount<'_>,
     shares: &PastShares<'_>,
@@ -370,7 +370,10 @@ fn choose_folders(
         if target.mailboxes.contains(&name)
             && !shares.added_readers(acl, &target.shares(&name)?.0)?.is_empty()
         {
-            info.name = MailboxName::parse(&format!("{PRIVATE_FOLDER}/{name}")).map_err(failed)?;
+            info.name =
+                MailboxName::parse(&format!("{PRIVATE_FOLDER}/{name}")).map_err(|error| {
+                    RestoreError::Refused(format!("{name} has new readers: {error}"))
+                })?;
             (info.special_use, *acl) = (None, Vec::new());
             let note = format!("While {name} has new readers, its mail goes to {}.", info.name);
             report.notes.push(note);

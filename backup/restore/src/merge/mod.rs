@@ -15,6 +15,7 @@ pub(crate) mod legal_holds;
 pub(crate) mod mail;
 mod queue;
 mod report;
+pub(crate) mod returned;
 mod settings;
 mod shares;
 
@@ -155,16 +156,7 @@ impl Merge<'_> {
             end_time: Timestamp(last_position(past.source, ShardId::META)?.position.time_ms),
             signed_out,
         };
-        for revocation in comparison.revocations()? {
-            if report.revoke(self.server, revocation.what, &revocation.request)? {
-                report.needs_password.extend(revocation.needs_password);
-            }
-        }
-        let Some(at_fork) = past.at_fork else {
-            return Ok(());
-        };
-        settings::revoke(self.server, at_fork, past.at_end, report)?;
-        shares::remove_members(self.server, at_fork, past.at_end, report)
+        revoke_access(self.server, &comparison, report)
     }
 
     fn lease(&self) -> Result<Option<RestoreLease>, RestoreError> {
@@ -182,7 +174,7 @@ impl Merge<'_> {
         work: impl FnOnce(&AccountRestore<'_>) -> Result<(), RestoreError>,
     ) -> Result<(), RestoreError> {
         work(&AccountRestore {
-            source,
+            source: Some(source),
             directory,
             live: &LiveDirectory::load(self.server)?,
             selection: &Selection::default(),
@@ -194,6 +186,24 @@ impl Merge<'_> {
             monitor: lease.map(RestoreLease::monitor),
         })
     }
+}
+
+/// Sends the requests that repeat the revocations in a history's directory.
+fn revoke_access(
+    server: &AdminConnection,
+    comparison: &AccessComparison<'_>,
+    report: &mut MergeReport,
+) -> Result<(), RestoreError> {
+    for revocation in comparison.revocations()? {
+        if report.revoke(server, revocation.what, &revocation.request)? {
+            report.needs_password.extend(revocation.needs_password);
+        }
+    }
+    let Some(at_fork) = comparison.at_fork else {
+        return Ok(());
+    };
+    settings::revoke(server, at_fork, comparison.at_end, report)?;
+    shares::remove_members(server, at_fork, comparison.at_end, report)
 }
 
 /// Merges what the shards hold: folder shares and forwarding, then messages, then queued mail.

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Stands for an account that is gone, whose own ID may now be someone else's. No account has it.
-const NO_ACCOUNT: AccountId = AccountId(u64::MAX);
+pub(super) const NO_ACCOUNT: AccountId = AccountId(u64::MAX);
 
 /// Queues the new mail of all shards, on hold.
 pub(super) fn merge(
@@ -27,43 +27,52 @@ pub(super) fn merge(
     let counterparts = Counterparts::load(restore)?;
     for (shard, fork) in forks.iter().filter(|(_, fork)| !matches!(fork, Fork::Absent)) {
         restore.observer.progress(&format!("shard {shard}: reading the queue"));
-        let merged = PastQueue::with(restore.source, *shard, |queue| {
-            for (id, jobs) in new_jobs(queue, *shard, fork)? {
-                let item =
-                    format!("Queued mail from {} to {}", jobs[0].reverse_path, jobs[0].destination);
-                let sent = build(queue, id, jobs).and_then(|mut message| {
-                    let key = deduplication_key(*shard, id, &message);
-                    translate(&mut message, restore, &counterparts)?;
-                    Ok(restore.dry_run || enqueue(restore, message, key)?)
-                });
-                let is_queued = report.unless_lost(&item, sent)? == Some(true);
-                report.queued += usize::from(is_queued);
-            }
-            queue.gap.as_ref().map_or(Ok(()), |gap| Err(RestoreError::Damaged(gap.cause.clone())))
+        let merged = PastQueue::with(restore.backup()?, *shard, |queue| {
+            let old = || match fork {
+                Fork::At(point) => queued_jobs(&point.source, *shard),
+                Fork::Absent | Fork::Unknown => Ok(Vec::new()),
+            };
+            merge_shard(restore, &counterparts, (*shard, queue), &old, report)
         });
         report.unless_lost(&format!("Queued mail of shard {shard}"), merged)?;
     }
     Ok(())
 }
 
-/// Lists the jobs that the queue did not have at the fork, by message.
-fn new_jobs(
-    queue: &PastQueue<'_>,
-    shard: ShardId,
-    fork: &Fork,
-) -> Result<BTreeMap<QueuedMessageId, Vec<DeliveryJobInfo>>, RestoreError> {
+/// Queues one shard's mail on hold, except for the jobs that it had at the fork, which `old` lists.
+pub(super) fn merge_shard(
+    restore: &AccountRestore<'_>,
+    counterparts: &Counterparts<'_>,
+    (shard, queue): (ShardId, &PastQueue<'_>),
+    old: &dyn Fn() -> Result<Vec<DeliveryJobInfo>, RestoreError>,
+    report: &mut MergeReport,
+) -> Result<(), RestoreError> {
     let jobs = queue.jobs()?;
-    let old: HashSet<_> = match fork {
-        Fork::At(point) if !jobs.is_empty() => {
-            queued_jobs(&point.source, shard)?.iter().map(|job| (job.id, job.received)).collect()
-        }
-        _ => HashSet::new(),
-    };
+    let old = if jobs.is_empty() { Vec::new() } else { old()? };
+    for (id, jobs) in new_jobs(jobs, &old) {
+        let item = format!("Queued mail from {} to {}", jobs[0].reverse_path, jobs[0].destination);
+        let sent = build(queue, id, jobs).and_then(|mut message| {
+            let key = deduplication_key(shard, id, &message);
+            translate(&mut message, restore, counterparts)?;
+            Ok(restore.dry_run || enqueue(restore, message, key)?)
+        });
+        let is_queued = report.unless_lost(&item, sent)? == Some(true);
+        report.queued += usize::from(is_queued);
+    }
+    queue.gap.as_ref().map_or(Ok(()), |gap| Err(RestoreError::Damaged(gap.cause.clone())))
+}
+
+/// Groups the jobs that are not `old` by message.
+fn new_jobs(
+    jobs: Vec<DeliveryJobInfo>,
+    old: &[DeliveryJobInfo],
+) -> BTreeMap<QueuedMessageId, Vec<DeliveryJobInfo>> {
+    let old: HashSet<_> = old.iter().map(|job| (job.id, job.received)).collect();
     let mut new = BTreeMap::<_, Vec<_>>::new();
     for job in jobs.into_iter().filter(|job| !old.contains(&(job.id, job.received))) {
         new.entry(job.id.message).or_default().push(job);
     }
-    Ok(new)
+    new
 }
 
 fn build(
@@ -114,7 +123,7 @@ fn translate(
 }
 
 /// Returns false if the server has had the message already.
-fn enqueue(
+pub(super) fn enqueue(
     restore: &AccountRestore<'_>,
     message: NewQueuedMessage,
     key: DeduplicationKey,

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_admin_api::{AdminRequest, counted};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{admin_connection::AdminConnection, error::RestoreError};
 
 /// Outcome of a merge, or of its dry run.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MergeReport {
     pub dry_run: bool,
     /// True for a repair of bodies, which has only notes and problems.

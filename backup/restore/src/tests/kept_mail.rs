@@ -85,11 +85,11 @@ fn prepare(subject: &str) -> PreparedMessage {
     PreparedMessage::new(format!("Subject: {subject}\r\n\r\n{subject}\r\n").as_bytes()).unwrap()
 }
 
-fn hash(subject: &str) -> BlobHash {
+pub(super) fn hash(subject: &str) -> BlobHash {
     prepare(subject).hash()
 }
 
-fn new_site<const N: usize>(names: [&str; N]) -> (TestCluster, [AccountRecord; N]) {
+pub(super) fn new_site<const N: usize>(names: [&str; N]) -> (TestCluster, [AccountRecord; N]) {
     let mut cluster = TestCluster::new();
     cluster.meta(MetaCommand::RaiseFeatureLevel { to: Feature::KeptMail.level() });
     let accounts = names.map(|name| cluster.add(&format!("{name}@example.test")));
@@ -97,7 +97,7 @@ fn new_site<const N: usize>(names: [&str; N]) -> (TestCluster, [AccountRecord; N
 }
 
 /// Lists messages as `FOLDER:SUBJECT`.
-fn listed(mailboxes: &[PastMailbox]) -> Vec<String> {
+pub(super) fn listed(mailboxes: &[PastMailbox]) -> Vec<String> {
     let mut found = Vec::new();
     for PastMailbox { info, messages, .. } in mailboxes {
         found.extend(
@@ -235,7 +235,7 @@ fn restore_of_a_removed_account_skips_later_removals_and_returns_kept_mail() {
     let server = &mock_server(&dir.path().join("admin.sock"), hash("wanted"));
     let report = DirectoryState::with(source, |directory| {
         let restore = AccountRestore {
-            source,
+            source: Some(source),
             directory,
             live: &LiveDirectory::default(),
             selection: &Selection::default(),
@@ -289,6 +289,49 @@ fn merge_repeats_new_legal_holds_and_only_lists_lifted_ones() {
     assert_eq!(plan.missing, std::slice::from_ref(&sue.address));
     let listed = differences::between(&DirectoryState::of_view(&fork), at_end).unwrap();
     assert_eq!(listed, ["removed: legal hold of ann@example.test"]);
+}
+
+#[test]
+fn later_backup_that_cannot_be_read_is_reported() {
+    struct Unreadable;
+    impl GroupSource for Unreadable {
+        fn shards(&self) -> Vec<ShardId> {
+            unreachable!()
+        }
+
+        fn position(&self, _: ShardId) -> Result<ImportPosition, RestoreError> {
+            unreachable!()
+        }
+
+        fn visit_records(
+            &self,
+            _: ShardId,
+            _: KeySpace,
+            _: (&[u8], &[u8]),
+            _: RecordVisitor<'_>,
+        ) -> Result<(), RestoreError> {
+            unreachable!()
+        }
+
+        fn bodies(&self, _: ShardId, _: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
+            unreachable!()
+        }
+
+        fn visit_entries(
+            &self,
+            _: ShardId,
+            _: ImportPosition,
+            _: EntryVisitor<'_>,
+        ) -> Result<(), RestoreError> {
+            unreachable!()
+        }
+
+        fn latest(&self) -> Result<Option<Box<dyn GroupSource>>, RestoreError> {
+            Err(RestoreError::Failed("another key".to_owned()))
+        }
+    }
+    let (_, cause) = crate::later_legal_holds::later_legal_holds(&Unreadable, &[]).unwrap();
+    assert_eq!(cause.as_deref(), Some("another key"));
 }
 
 #[test]

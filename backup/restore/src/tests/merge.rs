@@ -20,7 +20,7 @@ use crate::merge::{
 };
 
 impl TestCluster {
-    fn set_password(&mut self, account: &AccountRecord, name: &str) {
+    pub(super) fn set_password(&mut self, account: &AccountRecord, name: &str) {
         let credential = Credential {
             name: name.to_owned(),
             scopes: Vec::new(),
@@ -66,7 +66,7 @@ impl TestCluster {
 }
 
 /// Builds the state that both histories share.
-fn shared_history() -> (TestCluster, [AccountRecord; 3]) {
+pub(super) fn shared_history() -> (TestCluster, [AccountRecord; 3]) {
     let mut cluster = TestCluster::new();
     cluster.meta(MetaCommand::RaiseFeatureLevel { to: Feature::Rollbacks.level() });
     let accounts = ["ann", "bob", "eve"].map(|name| cluster.add(&format!("{name}@example.test")));

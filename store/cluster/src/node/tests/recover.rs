@@ -437,6 +437,18 @@ async fn merged_tables_outlive_their_deletion_in_the_quarantine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn group_of_the_former_history_can_be_created_again_once_it_is_forgotten() {
+    let stopped = Stopped::new().await;
+    give_up(stopped.dir.path());
+    let node = start(stopped.dir.path()).await;
+    node.release_former_tables().unwrap();
+    assert!(node.create_group(ONE).await.unwrap_err().to_string().contains("previously had"));
+    node.forget_former_group(ONE).unwrap();
+    node.create_group(ONE).await.unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn damaged_former_tables_are_quarantined_with_their_log() {
     let stopped = Stopped::new().await;
     let (dir, tail) = (stopped.dir.path(), stopped.add_tail());
