@@ -362,8 +362,8 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
             if confirm::can_ask(yes) {
                 confirm::ask(&format!(
                     "Permanently remove {name} from the cluster? Its replicas are abandoned, and \
-                     it can never rejoin with them. If it is only restarting, wait for it \
-                     instead."
+                     it can never rejoin with them. If it is a former primary, its unmerged mail \
+                     is given up. If it is only restarting, wait for it instead."
                 ))?;
             }
             let mut said = format!(

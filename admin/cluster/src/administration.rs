@@ -10,7 +10,7 @@ use mailrook_admin_api::{
     ClientDrainStatus, ClusterStatus, LocalClusterView, Secret, ShardVerification,
 };
 use mailrook_admin_host::AdminError;
-use mailrook_admin_server::{ClusterHost, fetch_auto_rebalance, find_node};
+use mailrook_admin_server::{ClusterHost, check_merged, fetch_auto_rebalance, find_node};
 use mailrook_cluster::Node;
 use mailrook_control::{
     ClusterState, NodeCredentialStore, PeerAdmission, announce_primary, begin_ca_rotation,
@@ -129,6 +129,9 @@ impl ClusterAdministration {
         let (mut remaining, reached_by) = (view.clone(), self.reached_by(record.id));
         let marker = meta_query::setting(SETTING_RESTORED_IN_PARTS.to_owned());
         let is_down = reached_by.is_none() && !view.reports.contains_key(&record.id);
+        if !is_down && !force {
+            check_merged(&*self.directory, record).await?;
+        }
         if is_down && self.directory.read(marker).await?.is_some() {
             // Another machine can bring these shards again.
             remaining.groups.retain(|group| {

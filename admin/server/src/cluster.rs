@@ -105,6 +105,7 @@ impl RequestHandler {
             }
             AdminRequest::NodeRemove { name } => {
                 let node = self.node_named(name).await?;
+                pair::check_merged(&*self.directory, &node).await?;
                 let removed = self.change(MetaCommand::RemoveNode(node.id)).await?;
                 // A failure is harmless: the record is a few bytes and is no longer read.
                 let _ = self.change(ClientDrain::command(node.id, None)).await;

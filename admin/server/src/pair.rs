@@ -1,6 +1,8 @@
 //! Checks of the requests that concern a cluster's primary.
 
 use mailrook_admin_api::ClusterStatus;
+use mailrook_recovery_state::FormerPrimary;
+use mailrook_store_api::{AccountDirectory, meta::NodeRecord};
 use mailrook_types::{Feature, NodeId};
 
 use super::{node_name::find_node, request_handler::AdminError};
@@ -49,6 +51,25 @@ pub(super) fn check_drain(now: &ClusterStatus, name: &str) -> Result<(), AdminEr
         ))),
         None => Ok(()),
     }
+}
+
+/// Refuses to remove a former primary whose history is not merged yet.
+///
+/// # Errors
+/// Returns the refusal, or fails if the directory is unavailable.
+pub async fn check_merged(
+    directory: &dyn AccountDirectory,
+    node: &NodeRecord,
+) -> Result<(), AdminError> {
+    if FormerPrimary::read(directory).await?.is_none_or(|former| former.node != node.id) {
+        return Ok(());
+    }
+    Err(AdminError::Refused(format!(
+        "{name} is a former primary whose mail is not merged yet: let it run until `mailrook \
+         status` shows that it has caught up. `mailrook node replace {name} --force` gives that \
+         mail up",
+        name = node.name
+    )))
 }
 
 #[cfg(test)]
