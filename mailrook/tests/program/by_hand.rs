@@ -179,6 +179,12 @@ impl Node {
         }
     }
 
+    /// Sends a signal to the node's process.
+    pub fn signal(&self, signal: Signal) {
+        let id = self.child.as_ref().unwrap().id();
+        kill_process(Pid::from_raw(id.cast_signed()).unwrap(), signal).unwrap();
+    }
+
     /// Stops the node gracefully.
     pub fn stop(&mut self) {
         if self.child.is_some() {

@@ -41,6 +41,7 @@ mod memory_budget;
 mod migrate_config;
 mod monitoring;
 mod package;
+mod pair;
 mod qresync;
 mod quotas;
 mod recipes;

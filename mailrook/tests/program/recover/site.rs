@@ -130,6 +130,15 @@ impl Site {
     /// Checks that [`Site::change`] is in effect, that all mail exists once, and that no UID has two
     /// meanings, also after new deliveries. Returns the state of the queued message.
     pub fn check(&mut self) -> Value {
+        self.check_mail();
+        assert_eq!(self.rights(), [""; 0]);
+        let queued = self.queued();
+        assert_eq!(queued.len(), 1, "{queued:?}");
+        queued[0]["state"].clone()
+    }
+
+    /// Does the part of [`Site::check`] that concerns the inboxes.
+    pub fn check_mail(&mut self) {
         self.deliver(&format!("after {}", self.seen.len()));
         for user in USERS {
             let mut found = Vec::from_iter(self.read_inbox(user).into_values());
@@ -139,10 +148,12 @@ impl Site {
             let own = self.mail.iter().filter(|(owner, _)| *owner == user);
             assert_eq!(found, Vec::from_iter(own.map(|(_, text)| text.clone())), "{user}");
         }
-        assert_eq!(self.rights(), [""; 0]);
-        let queued = self.node().json(&["queue", "list", "--json"]).unwrap()["queued"].take();
-        assert_eq!(queued.as_array().unwrap().len(), 1, "{queued}");
-        queued[0]["state"].clone()
+    }
+
+    /// Lists the jobs in the queue.
+    pub fn queued(&self) -> Vec<Value> {
+        let reply = self.node().json(&["queue", "list", "--json"]).unwrap();
+        reply["queued"].as_array().unwrap().clone()
     }
 
     pub fn node(&self) -> &Node {
@@ -251,7 +262,7 @@ impl Site {
     }
 
     /// Submits a message that stays in the queue.
-    fn submit(&self) {
+    pub fn submit(&self) {
         let (mut smtp, _) = Session::open(self.node().port("submission"));
         let [user, _] = USERS;
         let login = BASE64_STANDARD.encode(format!("\0{user}\0{PASSWORD}"));
@@ -269,7 +280,7 @@ impl Site {
     }
 
     /// Lists which of the rights from [`Site::populate`] are in effect.
-    fn rights(&self) -> Vec<&'static str> {
+    pub fn rights(&self) -> Vec<&'static str> {
         let [a, b] = USERS;
         let (mut imap, _) = Session::open(self.node().port("imap"));
         let login = imap.tagged("a", &format!("LOGIN {a} {PHONE_PASSWORD}"));
