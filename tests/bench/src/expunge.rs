@@ -78,7 +78,11 @@ fn expunge(messages: usize, keep: &str) -> io::Result<(f64, f64)> {
 }
 
 /// Appends small messages, each with a body of its own.
-fn append(imap: &mut Imap, mailbox: &str, numbers: std::ops::Range<usize>) -> io::Result<()> {
+pub(crate) fn append(
+    imap: &mut Imap,
+    mailbox: &str,
+    numbers: std::ops::Range<usize>,
+) -> io::Result<()> {
     let text = |n: usize| {
         format!(
             "From: friend@remote.test\r\nMessage-ID: <{n}@remote.test>\r\nSubject: note {n}\r\n\r\n\

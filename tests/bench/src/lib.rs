@@ -46,6 +46,7 @@ mod migration;
 mod moves;
 mod outgoing;
 mod overload;
+mod pair;
 mod proxy;
 mod sample;
 mod scrub;
@@ -87,6 +88,7 @@ pub use links::measure_links;
 pub use moves::{Moves, measure_moves, moves_table};
 pub use outgoing::{PARTS, measure_outgoing};
 pub use overload::{OverloadOptions, measure_overload};
+pub use pair::{measure_pair, measure_pair_failover};
 pub use proxy::{
     IdleConnections, Ways, idle_connections_table, measure_idle_connections, measure_ways,
     ways_table,

@@ -16,9 +16,9 @@ use benchmark::{
     measure_expunge, measure_fail_over, measure_full_text, measure_garbage_collection,
     measure_growth, measure_idle, measure_idle_connections, measure_instructions, measure_jmap,
     measure_latency, measure_ldap, measure_links, measure_moves, measure_outgoing,
-    measure_overload, measure_scrub, measure_size, measure_spam, measure_start_up,
-    measure_survival, measure_trace, measure_ways, moves_table, run, run_soak, run_upkeep,
-    survival_table, ways_table,
+    measure_overload, measure_pair, measure_pair_failover, measure_scrub, measure_size,
+    measure_spam, measure_start_up, measure_survival, measure_trace, measure_ways, moves_table,
+    run, run_soak, run_upkeep, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -47,6 +47,8 @@ Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailro
        mailrook-bench ldap [ROUNDS [USERS]]
        mailrook-bench scrub [MEGABYTES [ROUNDS]]
        mailrook-bench expunge [MESSAGES [ROUNDS]]
+       mailrook-bench pair [ROUNDS]
+       mailrook-bench pair-failover [MESSAGES]
        mailrook-bench trace [ROUNDS [EVENTS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
        mailrook-bench soak [--minutes N] [--cycles N] [--accounts N] [--rate N] [--stall SECONDS]
@@ -99,6 +101,8 @@ with the mail that Xapian indexes in SECONDS (600; 3 rounds).
 same slapd and its auth cache (3 rounds).
 `scrub` measures deliveries to three nodes with so much mail (1,000 MB) during a scrub, beside without (3 rounds).
 `expunge` measures an EXPUNGE of so many messages (100,000) and its purge when deleted mail is kept, beside when it is not (1 round).
+`pair` measures the load of `smtp-4k-three` on two nodes with a primary that waits for its standby, beside two without (3 rounds).
+`pair-failover` stores so many small messages (1,000,000), kills the primary, and measures `mailrook recover` until mail works.
 `trace` measures SMTP with tracing and 10,000 access rules beside neither (9 rounds), and a trace among so many events (1,000,000)
 beside a tenth of them.
 `catch-up` stores this much mail (10,000 MB) on three nodes, and measures the bytes that a node receives after it has missed 1 % and
@@ -359,6 +363,19 @@ fn expunge(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
+fn pair(arguments: &[String]) -> io::Result<()> {
+    let [rounds] = positive_numbers(arguments, [3])?;
+    raise_file_limit()?;
+    println!("{}", measure_pair(rounds, &mut io::stderr())?);
+    Ok(())
+}
+
+fn pair_failover(arguments: &[String]) -> io::Result<()> {
+    let [messages] = positive_numbers(arguments, [1_000_000])?;
+    println!("{}", measure_pair_failover(messages as usize, &mut io::stderr())?);
+    Ok(())
+}
+
 fn size(arguments: &[String]) -> io::Result<()> {
     let own_folder = folder()?;
     let mut options =
@@ -512,6 +529,8 @@ fn bench() -> io::Result<()> {
         Some(("ldap", rest)) => return ldap(rest),
         Some(("scrub", rest)) => return scrub(rest),
         Some(("expunge", rest)) => return expunge(rest),
+        Some(("pair", rest)) => return pair(rest),
+        Some(("pair-failover", rest)) => return pair_failover(rest),
         Some(("trace", rest)) => return trace(rest),
         Some(("size", rest)) => return size(rest),
         Some(("soak", rest)) => return run_soak(rest),

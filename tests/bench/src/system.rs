@@ -161,6 +161,18 @@ impl System {
         Ok(Self { kind, is_baseline, server, accounts, imap_ports: Vec::new(), tls: None })
     }
 
+    /// Wraps a Mailrook that is running. Clients connect to its first node.
+    pub(super) fn of_node(node: Node) -> Self {
+        Self {
+            kind: Kind::Mailrook,
+            is_baseline: false,
+            accounts: node.info().accounts.clone(),
+            server: Server::Mailrook(Box::new(node)),
+            imap_ports: Vec::new(),
+            tls: None,
+        }
+    }
+
     /// The peer, if it has a full-text index.
     pub(super) fn indexed_peer(&self) -> Option<&Peer> {
         match &self.server {
