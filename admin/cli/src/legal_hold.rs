@@ -85,7 +85,10 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             let others = match outcome.held_accounts {
                 0 => String::new(),
-                held => format!(" Another still covers {}.", counted(held, "account", "accounts")),
+                held => format!(
+                    " Another, or a pending merge, still holds {}.",
+                    counted(held, "account", "accounts")
+                ),
             };
             context.output.print(&outcome, || done + &others);
         }

@@ -34,9 +34,10 @@ pub(super) fn check_change(
         let text = format!("{name} is being drained: first run `mailrook node undrain {name}`");
         return Err(AdminError::Refused(text));
     }
-    if !node.reachable {
-        let text =
-            format!("{} cannot be reached: start it before it becomes the primary", node.name);
+    // A standby that missed the start of the mode would not know it at a failover.
+    let is_needed = |id| id == node.id || now.pair.is_none();
+    if let Some(down) = now.stores().find(|node| !node.reachable && is_needed(node.id)) {
+        let text = format!("{} cannot be reached: start it, and try again", down.name);
         return Err(AdminError::Refused(text));
     }
     Ok(Some(Some(NodeId(node.id))))
@@ -94,7 +95,7 @@ mod tests {
     #[test]
     fn primary_needs_two_fit_storage_nodes() {
         type Change = fn(&mut ClusterStatus);
-        let refusals: [(Change, &str); 7] = [
+        let refusals: [(Change, &str); 8] = [
             (|now| now.feature_level = 15, "level 16"),
             (|now| *now = cluster(3), "has 3"),
             (|now| now.nodes[0].state = "removed".to_owned(), "has 1"),
@@ -102,6 +103,7 @@ mod tests {
             (|now| now.nodes[0].witness = true, "n1 is a witness"),
             (|now| now.nodes[0].state = "draining".to_owned(), "undrain n1"),
             (|now| now.nodes[1].reachable = false, "n2 cannot be reached"),
+            (|now| now.nodes[0].reachable = false, "n1 cannot be reached"),
         ];
         for (change, expected) in refusals {
             let mut now = cluster(2);

@@ -13,6 +13,7 @@ use futures::future::{try_join, try_join_all};
 use mailrook_meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_policies::{self as policies, Policy};
 use mailrook_quota::finite;
+use mailrook_recovery_state::has_unmerged_history;
 use mailrook_shard::{CommandRefusal, Retention, RetentionState, retention_call};
 use mailrook_store_api::{AccountDirectory, Mailstore, MailstoreCalls, StoreError};
 use mailrook_types::AccountId;
@@ -132,7 +133,8 @@ impl RetentionPolicy {
 /// `None` if the account does not exist.
 ///
 /// The shard is read before the directory, and refuses the change if it has had another since. So a
-/// slow caller cannot lift a legal hold that was set after it had read the directory.
+/// slow caller cannot lift a legal hold that was set after it had read the directory. Nor is one lifted
+/// while a history awaits its merge, since only that history's directory may have it.
 ///
 /// # Errors
 /// Fails if the directory or the shard is unavailable.
@@ -146,7 +148,11 @@ pub async fn apply_retention(
         let (Some(state), Some(record)) = (state, directory.account_by_id(account).await?) else {
             return Ok(None);
         };
-        let retention = RetentionPolicy::read(directory, &record).await?.retention(&state);
+        let mut policy = RetentionPolicy::read(directory, &record).await?;
+        if state.retention.has_legal_hold && !policy.has_legal_hold {
+            policy.has_legal_hold = has_unmerged_history(directory).await?;
+        }
+        let retention = policy.retention(&state);
         let mut sequence = mailstore.open_operation_sequence().await?;
         let change = retention_call::set(retention, state.version);
         match mailstore.write_account(&mut sequence, account, change).await? {

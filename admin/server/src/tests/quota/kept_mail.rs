@@ -281,6 +281,10 @@ async fn unmerged_history_stops_the_end_of_kept_mail_and_of_legal_holds() {
     site.run_hours(1).await;
     assert_eq!(site.kept_counts().await, [1, 0]);
     assert!(site.retention(BOB).await.retention.has_legal_hold);
+    let scope = mailrook_admin_api::LegalHoldScope::Account(Address::parse(BOB).unwrap());
+    let lift = AdminRequest::LegalHold(mailrook_admin_api::LegalHoldRequest::Lift { scope });
+    site.admin.handle_as(&RoleGrant::SITE, lift).await.unwrap();
+    assert!(site.retention(BOB).await.retention.has_legal_hold);
 }
 
 #[tokio::test]
