@@ -80,7 +80,7 @@ export interface Operations {
   "cluster-rotate-ca": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
   "cluster-rewind-time": { request: Record<string, never>; reply: { done: boolean; note: string }; read_only: false };
   "cluster-upgrade": { request: Record<string, never>; reply: { feature_level: number }; read_only: false };
-  "cluster-set": { request: { auto_rebalance_bytes_per_second?: number | null; auto_shards?: boolean; copies?: number | null; force?: boolean; heal_after_ms?: number | null; preferred_zone?: string | null; shards?: number | null; upgrade_after_ms?: number | null }; reply: { done: boolean }; read_only: false };
+  "cluster-set": { request: { auto_rebalance_bytes_per_second?: number | null; auto_shards?: boolean; copies?: number | null; force?: boolean; heal_after_ms?: number | null; preferred_zone?: string | null; primary?: string | null; shards?: number | null; upgrade_after_ms?: number | null }; reply: { done: boolean }; read_only: false };
   "cluster-verify": { request: Record<string, never>; reply: { equal: boolean; shards: Array<ShardVerification> }; read_only: true };
   "cluster-scrub": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
   "bayes-learn": { request: { label?: TrainingLabel | null; messages: Array<BayesTrainingMessage>; user?: Address | null }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
@@ -156,7 +156,8 @@ export interface Operations {
   "quota/usage": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { quota_reply: { usage: QuotaReplyUsage } }; read_only: true };
   "quota/apply": { request: { after?: Address | null; domain?: Domain | null }; reply: { quota_reply: { usage: QuotaReplyUsage } }; read_only: false };
   "quota/autoexpunge-list": { request: Record<string, never>; reply: { quota_reply: { autoexpunge: Array<AutoexpungeInfo> } }; read_only: true };
-  "quota/autoexpunge-set": { request: { account?: Address | null; domain?: Domain | null; junk_days?: LimitSetting | null; trash_days?: LimitSetting | null }; reply: { quota_reply: { autoexpunge_set: QuotaReplyAutoexpungeSet } }; read_only: false };
+  "quota/autoexpunge-set": { request: { account?: Address | null; domain?: Domain | null; junk_days?: LimitSetting | null; keep_deleted_days?: LimitSetting | null; other_days?: LimitSetting | null; trash_days?: LimitSetting | null }; reply: { quota_reply: { autoexpunge_set: QuotaReplyAutoexpungeSet } }; read_only: false };
+  "quota/autoexpunge-preview": { request: { account?: Address | null; after?: Address | null; domain?: Domain | null; other_days: LimitSetting }; reply: { quota_reply: { autoexpunge_preview: QuotaReplyAutoexpungePreview } }; read_only: true };
   "sending/limits": { request: { changes?: PerLimit_Nullable_LimitChange; owner: ScriptOwner }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; limits: PerLimit_LimitInfo; owner: ScriptOwner } }; read_only: false };
   "sending/limit-list": { request: Record<string, never>; reply: { sending_reply: { omitted: number; owners: Array<OwnerLimits> } }; read_only: true };
   "sending/hold": { request: { address: Address; reason?: string }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: false };
@@ -173,6 +174,9 @@ export interface Operations {
   "journal/add": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
   "journal/remove": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
   "journal/list": { request: Record<string, never>; reply: { journal_reply: JournalReply }; read_only: true };
+  "legal-hold/set": { request: { reason?: string; scope: LegalHoldScopeInput }; reply: { legal_hold_reply: { outcome: LegalHoldOutcome } }; read_only: false };
+  "legal-hold/lift": { request: { scope: LegalHoldScopeInput }; reply: { legal_hold_reply: { outcome: LegalHoldOutcome } }; read_only: false };
+  "legal-hold/list": { request: Record<string, never>; reply: { legal_hold_reply: { holds: Array<LegalHoldInfo> } }; read_only: true };
   "namespace/set": { request: { explicit_inbox?: boolean; other_users?: string | null; personal?: string; public?: string | null; public_owner?: Address | null; scope: ScriptOwner; separator: string }; reply: { namespace_reply: NamespaceReply }; read_only: false };
   "namespace/remove": { request: { scope: ScriptOwner }; reply: { namespace_reply: NamespaceReply }; read_only: false };
   "namespace/list": { request: Record<string, never>; reply: { namespace_reply: NamespaceReply }; read_only: true };
@@ -188,6 +192,7 @@ export interface Operations {
   "message/export": { request: { accounts?: Array<Address>; after?: MessageCursorInput | null; before?: Timestamp | null; domain?: Domain | null; from?: string | null; mailbox?: string | null; message_id?: string | null; since?: Timestamp | null; subject?: string | null; text?: string | null; to?: string | null; visible_text?: string | null }; reply: { message_reply: { found: MessagePage } }; read_only: true };
   "message/read": { request: { location: MailboxLocation; offset?: number; uid: Uid }; reply: { message_reply: { chunk: MessageChunk } }; read_only: true };
   "message/remove": { request: { location: MailboxLocation; uids: UidSet }; reply: { message_reply: { removed: UidSet } }; read_only: false };
+  "message/mark-removed": { request: { account: Address; bodies: Array<string> }; reply: { message_reply: { marked: number } }; read_only: false };
   "folder-restore/snapshots": { request: Record<string, never>; reply: { folder_restore_reply: { snapshots: Array<RecoveryPoint> } }; read_only: true };
   "folder-restore/preview": { request: { key: Secret; selection: FolderSelectionInput }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: false };
   "folder-restore/start": { request: { key: Secret; selection: FolderSelectionInput }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: false };
@@ -270,6 +275,7 @@ export const READ_OPERATIONS: readonly string[] = [
   "quota/default-list",
   "quota/usage",
   "quota/autoexpunge-list",
+  "quota/autoexpunge-preview",
   "sending/limit-list",
   "sending/hold-show",
   "sending/hold-list",
@@ -278,6 +284,7 @@ export const READ_OPERATIONS: readonly string[] = [
   "trace/logins",
   "trace/audit",
   "journal/list",
+  "legal-hold/list",
   "namespace/list",
   "administrator/list",
   "administrator/token-list",
@@ -317,7 +324,7 @@ export type AccountSyncRun = { applied: Array<AccountSyncChange>; applied_count:
 export type AccountSyncSelection = "all" | { only: Array<Address> };
 export type AccountSyncStatus = { is_stale: boolean; last_run: AccountSyncRun | null; last_success: string | null; last_success_timestamp_seconds: number | null; running_on: string | null };
 export type AccountSyncStep = { action: string; ok: boolean; result: string };
-export type AccountUsage = { bytes: number; messages: number };
+export type AccountUsage = { bytes: number; kept_bytes?: number | null; messages: number };
 export type AccountWithUsage = { aliases?: Array<Address>; created: string; disabled_by?: DisablingAuthority | null; domain_suspended?: boolean; effective_quota?: EffectiveQuota | null; enabled: boolean; groups?: Array<Address>; home?: AccountHomeInfo | null; id: string; imported_password?: string | null; ldap_id?: string | null; name?: string | null; passwords: number; quota_bytes: number | null; quota_messages: number | null; second_factor: boolean; shard: number; team?: boolean; usage: AccountUsage | null; usage_error?: string | null; used_percent: number | null; user: Address };
 export type Address = string;
 export type AdminTokenInfo = { created: string; expired: boolean; expires: string | null; grant: RoleGrant; name: string; original_grant?: RoleGrant | null; owner?: Address | null; owner_has_no_role?: boolean; suspended?: boolean };
@@ -331,7 +338,7 @@ export type ApplyProblem = { declaration: number; key: string | null; message: s
 export type ApplyStep = { declaration: number; description: string; request: string };
 export type AuditEntryInfo = { actor: string; at: string; command: string; error: string | null; login_user: string | null; login_user_verified: boolean; node: string; outcome: string; subject: string | null };
 export type AutoRebalanceStatus = { activity: string; adds_shards: boolean; bytes_per_second: number };
-export type AutoexpungeInfo = { account: Address | null; domain: Domain | null; junk_days: LimitSetting; trash_days: LimitSetting };
+export type AutoexpungeInfo = { account: Address | null; domain: Domain | null; junk_days: LimitSetting; keep_deleted_days: LimitSetting; other_days: LimitSetting; trash_days: LimitSetting };
 export type BackendChange = { ca?: string | null; client_address?: ClientAddressMethod | null; credentials?: BackendLogin | null; delivery?: BackendDeliveryTargetInput | null; imap?: BackendServerInput | null; login_format?: string | null; managesieve?: BackendServerInput | null; pop3?: BackendServerInput | null; tls_name?: string | null; unset?: Array<BackendSetting>; verify_recipients?: boolean | null };
 export type BackendDeliveryTarget = { lmtp: BackendServer } | { smtp: BackendServer } | { "backup-mx": Domain };
 export type BackendDeliveryTargetInput = { lmtp: BackendServerInput } | { smtp: BackendServerInput } | { "backup-mx": Domain };
@@ -363,7 +370,7 @@ export type ClientAddressMethod = "xclient" | "proxy-protocol" | "off";
 export type ClientDrainStatus = { sessions_until: string | null };
 export type ClusterCaStatus = { fingerprint: string; rotation: string | null };
 export type ClusterNodeStatus = { address: string; certificate_expires: string | null; client_drain: ClientDrainStatus | null; clock_ahead_ms: number | null; copies: number; degraded?: string | null; disk?: NodeDiskStatus | null; disk_free_bytes?: number | null; disk_full: boolean; feature_level_max?: number | null; front: Array<string> | null; id: number; lag: number; latency?: NodeLatency | null; leads: number; name: string; outdated?: boolean; reachable: boolean; reached_by?: string | null; state: string; witness?: boolean; zone: string };
-export type ClusterStatus = { auto_rebalance?: AutoRebalanceStatus | null; ca: ClusterCaStatus | null; copies: number; feature_level: number; feature_level_possible: number | null; few_copies: Array<MissingReplicas>; former_copies?: number | null; groups: Array<RaftGroupStatus>; heal_after_ms: number; healing: Array<string>; losing: Array<NodeLossImpact>; losing_zones?: Array<ZoneLossImpact>; nodes: Array<ClusterNodeStatus>; preferred_zone?: string | null; stuck: Array<BlockedReplicaMoves>; under_replicated: Array<string> };
+export type ClusterStatus = { auto_rebalance?: AutoRebalanceStatus | null; ca: ClusterCaStatus | null; copies: number; feature_level: number; feature_level_possible: number | null; few_copies: Array<MissingReplicas>; former_copies?: number | null; groups: Array<RaftGroupStatus>; heal_after_ms: number; healing: Array<string>; losing: Array<NodeLossImpact>; losing_zones?: Array<ZoneLossImpact>; nodes: Array<ClusterNodeStatus>; pair?: PairStatus | null; preferred_zone?: string | null; stuck: Array<BlockedReplicaMoves>; under_replicated: Array<string> };
 export type ConsoleSession = { grant: RoleGrant; name: string; node: string; operations: Array<string> };
 export type DamagedMessage = { account: string; mailbox: string; uid: number };
 export type Declaration = { site: DeclaredQuota } | { domain: DeclaredDomain } | { account: DeclaredAccount } | { alias: DeclaredAlias } | { rule: NewRule };
@@ -373,6 +380,9 @@ export type DeclaredDomain = { alias_of?: Domain | null; catch_all?: Address | n
 export type DeclaredQuota = { bytes?: LimitSetting | null; messages?: LimitSetting | null };
 export type DefaultQuotaInfo = { bytes: LimitSetting; domain: Domain | null; messages: LimitSetting };
 export type DelegationReply = { account_created: boolean; added: Array<Grant>; grants: Array<Grant>; removed: Array<Grant> };
+export type DeletedFolder = { diverted: number; failed: number; failure: string | null; name: string; over_quota: number; present: number; restored: number };
+export type DeletedMailReport = { folders: Array<DeletedFolder>; keep_days: number; next: number | null; user: Address };
+export type DeletedMailSelection = { address: Address; mailbox?: string | null; since?: Timestamp | null; until?: Timestamp | null };
 export type DeliveryState = "waiting" | "held" | "sending";
 export type DependentSettings = { attached: Array<string>; following?: Array<string>; mentions: Array<string> };
 export type DestinationBacklog = { destination: Domain; jobs: number; last: string | null; oldest_age_ms: number | null; rests_ms: number | null; rests_until: string | null; sending: number };
@@ -397,8 +407,9 @@ export type DomainUsage = { accounts: number; allocated_bytes: number | null; do
 export type EffectiveLimit = { limit: number | null; source: QuotaSource | null };
 export type EffectiveQuota = { bytes: EffectiveLimit; messages: EffectiveLimit };
 export type ErasureGap = { node: string | null; reason: string; shards: Array<number> };
-export type ErasureReport = { erased_on: Array<string>; remaining: Array<ErasureGap> };
+export type ErasureReport = { erased_on: Array<string>; kept?: KeptMailTotals | null; remaining: Array<ErasureGap> };
 export type ErrorBody = { error: string };
+export type ExpiringMail = { accounts: number; bytes: number; messages: number; uncounted_accounts: number };
 export type FailedLoginInfo = { at: string; cause: string; client: string | null; count: number; protocol: string };
 export type FailedOrderInfo = { advice?: string | null; attempts: number; certificate: string; expires?: string | null; next_attempt: string; reason: string };
 export type Finding = { about: string; advice: string | null; check: string; found: string; severity: Severity; subsystem?: Subsystem | null };
@@ -406,14 +417,11 @@ export type FolderRestoreJob = { dry_run: boolean; id: string; node: string; sel
 export type FolderRestoreReply = { snapshots: Array<RecoveryPoint> } | { job: FolderRestoreJob };
 export type FolderRestoreReport = { folders: Array<RestoredFolder>; losses: Array<string>; omitted: number; warnings: Array<string> };
 export type FolderRestoreState = { running: string } | { finished: FolderRestoreReport } | { failed: string };
-export type DeletedFolder = { failed: number; failure: string | null; name: string; over_quota: number; present: number; restored: number; withheld: number };
-export type DeletedMailReport = { folders: Array<DeletedFolder>; keep_days: number; next: number | null; user: Address };
-export type DeletedMailSelection = { address: Address; mailbox?: string | null; since?: Timestamp | null; until?: Timestamp | null };
 export type FolderSelection = { account: Address; at: Timestamp; folder: string | null; into_folder: string | null };
 export type FolderSelectionInput = { account: Address; at: Timestamp; folder?: string | null; into_folder?: string | null };
 export type ForwardingInfo = { keep_copy: boolean; targets: Array<Address> };
 export type ForwardingInfoInput = { keep_copy: boolean; targets: Array<Address> };
-export type FoundMessage = { account: Address; account_id: AccountId; bytes: number; date: string; from: string; mailbox: string; mailbox_id: MailboxId; message_id: string | null; read: boolean; subject: string; uid: Uid; uid_validity: UidValidity };
+export type FoundMessage = { account: Address; account_id: AccountId; bytes: number; date: string; from: string; kept?: KeptMessageInfo | null; mailbox: string; mailbox_id: MailboxId; message_id: string | null; read: boolean; subject: string; uid: Uid; uid_validity: UidValidity };
 export type Grant = { address: Address; grantee: Address; is_group: boolean; permission: GrantPermission };
 export type GrantPermission = "send-as" | "read" | "full";
 export type HistoryRange = "day" | "month";
@@ -430,12 +438,20 @@ export type ImportedSecret = { plaintext: Secret } | { hash: Secret };
 export type JournalBacklog = { last_error: string | null; reports: number; to: Address };
 export type JournalInfo = { account: Address | null; domain: Domain | null; to: Address };
 export type JournalReply = { changed: boolean; journals: Array<JournalInfo>; undelivered: Array<JournalBacklog> };
+export type KeptMailTotals = { bytes: number; held_messages: number; messages: number };
+export type KeptMessageInfo = { deleted: string; folder: string; kind: KeptMessageKind };
+export type KeptMessageKind = "deleted" | "draft" | "removed";
+export type LegalHoldInfo = { modified: string; reason: string; scope: LegalHoldScope };
+export type LegalHoldOutcome = { changed: boolean; held_accounts: number; scope: LegalHoldScope };
+export type LegalHoldReply = { outcome: LegalHoldOutcome } | { holds: Array<LegalHoldInfo> };
+export type LegalHoldScope = { account: Address } | { domain: Domain };
+export type LegalHoldScopeInput = { account: Address } | { domain: Domain };
 export type LifecycleReply = { domain_alias: DomainAliasChange } | { domain_rename_plan: DomainRenamePlan } | { domain_rename: DomainRenameProgress } | { offboarding: Offboarding } | { settings: DependentSettings };
 export type LimitChange = "inherit" | { per_hour: number };
 export type LimitInfo = { count: number | null; per_hour: number | null; set_by: string };
 export type LimitSetting = "default" | "none" | number;
 export type ListenerInfo = { address: string; connections: number; service: string };
-export type LocalClusterView = { copies: Array<LocalReplicaStatus>; error: string; nodes: Array<PeerNodeStatus>; old_copies: OldCopyStatus | null };
+export type LocalClusterView = { awaits_standby?: boolean; copies: Array<LocalReplicaStatus>; error: string; nodes: Array<PeerNodeStatus>; old_copies: OldCopyStatus | null; partner?: string | null };
 export type LocalReplicaStatus = { last_index: number; leader: string | null; role: string; shard: number; stopped_because: string | null; term: number; voters: Array<string> };
 export type LoginInfo = { at: string; client: string | null; credential: string; protocol: string };
 export type MailboxId = number;
@@ -447,7 +463,7 @@ export type MessageChunk = { next: number | null; octets: string };
 export type MessageCursor = { account: Address | null; message: [AccountId, MailboxId, Uid] | null; unreachable_shards: Array<number> };
 export type MessageCursorInput = { account?: Address | null; message?: [AccountId, MailboxId, Uid] | null; unreachable_shards: Array<number> };
 export type MessagePage = { messages: Array<FoundMessage>; next?: MessageCursor | null; searched_accounts: number; searched_mailboxes: number; unsearched: Array<UnsearchedMail> };
-export type MessageReply = { found: MessagePage } | { removed: UidSet } | { chunk: MessageChunk };
+export type MessageReply = { found: MessagePage } | { removed: UidSet } | { chunk: MessageChunk } | { marked: number };
 export type MessageTrace = { events: Array<TraceEventInfo>; log_id: string; outcomes: Array<RecipientOutcomeInfo> };
 export type MetricHistory = { incomplete: Array<string>; points: Array<MetricPoint>; step_seconds: number };
 export type MetricPoint = { accept_latency_us: number | null; bounced: number | null; deferred: number | null; disk_free_bytes: number | null; nodes: number; queued: number | null; received: number | null; rejected: number | null; sent: number | null; spam: number | null; spam_caught: number | null; spam_reported: number | null; spam_rescued: number | null; time: string };
@@ -479,6 +495,7 @@ export type OffboardingStep = { detail: string; outcome: StepOutcome; step: stri
 export type OldCopyStatus = { may_lack_shards: boolean; needs_recovery: boolean; newest: Array<string>; nodes: Array<string> };
 export type Overview = { advice: Array<Finding>; age_ms: number; problems: Array<Finding>; severity: Severity; status: ServerStatus; verdict: string };
 export type OwnerLimits = { limits: PerLimit_Nullable_uint64; owner: ScriptOwner };
+export type PairStatus = { lag: number; primary: string; standby: string | null };
 export type PasswordInfo = { created: string; name: string; scopes: Array<PasswordScope> };
 export type PasswordScope = "imap" | "pop3" | "smtp" | "jmap" | "browser";
 export type PeerNodeStatus = { address: string; id: number; link: string; name: string; outdated?: boolean; trouble: string | null };
@@ -503,7 +520,8 @@ export type QueuedMessageName = string;
 export type QueuedPreview = { fields: Array<QueuedHeaderField>; is_truncated: boolean; text: string };
 export type QueuedRecipientInfo = { address: Address; last: string | null };
 export type QueuedSubject = { id: QueuedMessageName; subject: string };
-export type QuotaReply = { defaults: Array<DefaultQuotaInfo> } | { default_set: QuotaReplyDefaultSet } | { usage: QuotaReplyUsage } | { autoexpunge: Array<AutoexpungeInfo> } | { autoexpunge_set: QuotaReplyAutoexpungeSet };
+export type QuotaReply = { defaults: Array<DefaultQuotaInfo> } | { default_set: QuotaReplyDefaultSet } | { usage: QuotaReplyUsage } | { autoexpunge: Array<AutoexpungeInfo> } | { autoexpunge_set: QuotaReplyAutoexpungeSet } | { autoexpunge_preview: QuotaReplyAutoexpungePreview };
+export type QuotaReplyAutoexpungePreview = { expiring: ExpiringMail; next: Address | null };
 export type QuotaReplyAutoexpungeSet = { changed: boolean; setting: AutoexpungeInfo };
 export type QuotaReplyDefaultSet = { changed: boolean; default: DefaultQuotaInfo };
 export type QuotaReplyUsage = { accounts: Array<AccountWithUsage>; next: Address | null };
@@ -526,7 +544,7 @@ export type ReportReply = { catch_up: ReportReplyCatchUp } | { dmarc: DmarcSumma
 export type ReportReplyCatchUp = { errors: Array<string>; next: number | null };
 export type ReportSelection = { domain?: Domain | null; limit: number; since: number };
 export type RestoreBatch = { mailbox: string; queue?: boolean; repair?: boolean; uids: Array<number>; user: Address };
-export type RestoreReply = "done" | { messages: Array<StoredMessageInfo> } | { mailbox: RestoreReplyMailbox } | { added: RestoreReplyAdded } | { damaged: RestoreReplyDamaged } | { "restored-as": RestoreReplyRestoredAs } | { unfinished: boolean } | { rebound: RestoreReplyRebound } | { recipients: Array<Address> } | { policy: PolicyState } | { cards: RestoreReplyCards } | { lease: RestoreReplyLease } | { histories: RestoreReplyHistories } | { access: RestoreReplyAccess };
+export type RestoreReply = "done" | { messages: Array<StoredMessageInfo> } | { mailbox: RestoreReplyMailbox } | { added: RestoreReplyAdded } | { damaged: RestoreReplyDamaged } | { "restored-as": RestoreReplyRestoredAs } | { unfinished: boolean } | { rebound: RestoreReplyRebound } | { recipients: Array<Address> } | { policy: PolicyState } | { cards: RestoreReplyCards } | { lease: RestoreReplyLease } | { histories: RestoreReplyHistories } | { access: RestoreReplyAccess } | { removed: Array<BlobHash> };
 export type RestoreReplyAccess = { answer: string };
 export type RestoreReplyAdded = { uids: string };
 export type RestoreReplyCards = { changed: number; missing: number; without_space: number };
@@ -536,7 +554,7 @@ export type RestoreReplyLease = { holder: string | null };
 export type RestoreReplyMailbox = { keeps_uids: boolean; uid_validity: number };
 export type RestoreReplyRebound = { next: Address | null; references: Array<string> };
 export type RestoreReplyRestoredAs = { id: string | null };
-export type RestoreStep = { after?: number | null; mailbox: string; step: "list" } | { digests: Array<string>; step: "find-damaged" } | { enabled: boolean; passwords: Array<RestoredPassword>; quota_bytes?: number | null; quota_messages?: number | null; second_factor?: RestoredSecondFactor | null; step: "account" } | { address: Address; step: "defer" } | { highest_modseq: number; mailbox: string; special_use?: string | null; step: "begin"; uid_validity: number } | { mailbox: string; rename_to?: string | null; step: "end"; subscribed?: boolean; uid_next: number } | { mailbox: string; step: "discard" } | { origin: string; step: "mark-restored" } | { origin: string; step: "find-restored" } | { name: string; script: string; step: "script" } | { forwarding: ForwardingInfoInput; step: "forwarding" } | { step: "uidls"; uidls: Array<RestoredUidl> } | { add: boolean; policy: RestoredPolicy; step: "policy" } | { object: string; set?: boolean | null; step: "unfinished" } | { item: string; objects: Array<string>; setting: RestoredSetting; step: "setting" } | { address: Address; step: "recipients" } | { keys: Secret; step: "dkim-keys" } | { entry: string; mailbox?: string | null; step: "annotation"; value: string } | { removed: number; step: "rebind-shares" } | { accounts: Array<RestoredAccount>; after?: Address | null; step: "rebind-forwarding" } | { add: boolean; cards: Array<RestoredCard>; step: "cards" } | { holder: string; release?: boolean; step: "lease" } | { step: "histories" } | { end_ms?: number | null; step: "forget-history" } | { query: string; step: "access" };
+export type RestoreStep = { after?: number | null; mailbox: string; step: "list" } | { after?: number | null; step: "list-kept" } | { after?: BlobHash | null; step: "list-removed" } | { digests: Array<string>; step: "find-damaged" } | { enabled: boolean; passwords: Array<RestoredPassword>; quota_bytes?: number | null; quota_messages?: number | null; second_factor?: RestoredSecondFactor | null; step: "account" } | { address: Address; step: "defer" } | { highest_modseq: number; mailbox: string; special_use?: string | null; step: "begin"; uid_validity: number } | { mailbox: string; rename_to?: string | null; step: "end"; subscribed?: boolean; uid_next: number } | { mailbox: string; step: "discard" } | { origin: string; step: "mark-restored" } | { origin: string; step: "find-restored" } | { name: string; script: string; step: "script" } | { forwarding: ForwardingInfoInput; step: "forwarding" } | { step: "uidls"; uidls: Array<RestoredUidl> } | { add: boolean; policy: RestoredPolicy; step: "policy" } | { object: string; set?: boolean | null; step: "unfinished" } | { item: string; objects: Array<string>; setting: RestoredSetting; step: "setting" } | { address: Address; step: "recipients" } | { keys: Secret; step: "dkim-keys" } | { entry: string; mailbox?: string | null; step: "annotation"; value: string } | { removed: number; step: "rebind-shares" } | { accounts: Array<RestoredAccount>; after?: Address | null; step: "rebind-forwarding" } | { add: boolean; cards: Array<RestoredCard>; step: "cards" } | { holder: string; release?: boolean; step: "lease" } | { step: "histories" } | { end_ms?: number | null; step: "forget-history" } | { query: string; step: "access" };
 export type RestoredAccount = { removed: number; user: Address };
 export type RestoredCard = { content: string; key: number };
 export type RestoredFolder = { messages: number; moved: number; name: string; restored: number };
