@@ -113,10 +113,12 @@ fn only_later_messages_are_merged_unless_a_legal_hold_is_new() {
 #[test]
 fn move_between_shards_makes_no_message_new() {
     for is_moving_at_fork in [false, true] {
-        let (mut cluster, [ann]) = new_site(["ann"]);
-        let moved =
-            AccountRecord { shard: if ann.shard == ONE { TWO } else { ONE }, ..ann.clone() };
+        let (mut cluster, [ann, bob]) = new_site(["ann", "bob"]);
+        assert_ne!(ann.shard, bob.shard);
+        let moved = AccountRecord { shard: bob.shard, ..ann.clone() };
         cluster.deliver(&ann, "old");
+        // `move_account` sends no bodies, so the target must have this one.
+        cluster.deliver(&bob, "old");
         let early = cluster.outlines();
         move_account(&mut cluster, &ann, moved.shard);
         let fork = if is_moving_at_fork { cluster.outlines() } else { early };

@@ -121,6 +121,9 @@ async fn mail_that_only_a_legal_hold_preserves_is_the_site_roles() {
     let server = site().await;
     keep_deleted(&server, 14).await;
     hold(&server).await;
+    // The domain role cannot reach the postmaster's account.
+    (server.ask(json!({"command": "alias-add", "address": "postmaster@a.test", "targets": [BOB]})))
+        .await;
     for (mailbox, subject) in [("INBOX", "deleted"), ("INBOX", "removed"), ("Drafts", "draft")] {
         receive(&server, mailbox, subject).await;
     }
