@@ -15,7 +15,7 @@ mod tests;
 use std::time::Duration;
 
 use mailrook_namespaces::NamespaceCache;
-use mailrook_retention::{RetentionPolicy, expiry_clock::ExpiryClock};
+use mailrook_retention::{RetentionPolicy, complete_purge, expiry_clock::ExpiryClock};
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError,
     meta::{AccountRecord, PolicySubject},
@@ -96,6 +96,9 @@ impl<'a> KeptMail<'a> {
         now: Timestamp,
     ) -> Result<KeptMail<'a>, StoreError> {
         let period = keep_period(services.directory, owner).await?;
+        if !period.is_zero() {
+            complete_purge(services.mailstore, owner.id).await?;
+        }
         let cutoff = ExpiryClock::read(services.tables, now).await?.cutoff(period);
         let subject = PolicySubject::Account(owner.id);
         let layout = services.namespaces.layout(services.directory, &subject).await?;

@@ -268,6 +268,15 @@ async fn legal_hold_shows_in_no_list_restore_or_cursor() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restore_right_after_a_large_deletion_is_complete() {
+    let rig = Rig::new().await;
+    rig.add("Big", &Vec::from_iter((0..200).map(|number| number.to_string())).join(" ")).await;
+    rig.operate(AccountOperation::DeleteMailbox(name("Big"))).await;
+    let last = Selection { messages: Some(vec![MessageId(200)]), ..Selection::default() };
+    assert_eq!(rig.restore(&last, false).await, [1, 0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn downtime_hides_no_mail() {
     let mut rig = Rig::new().await;
     rig.add_and_delete("INBOX", "a").await;

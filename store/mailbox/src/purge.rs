@@ -47,6 +47,14 @@ pub fn mailboxes_awaiting_purge(view: &dyn ReadView) -> Result<u64, KvError> {
     Ok(ShardRecord::read(view)?.mailboxes_to_purge)
 }
 
+/// True if any of an account's mailboxes is in the purge queue.
+pub(crate) fn is_queued(view: &dyn ReadView, account: AccountId) -> Result<bool, KvError> {
+    let [start, last] = [0, u64::MAX].map(|mailbox| key::purge_queue(account, MailboxId(mailbox)));
+    // The counter spares a seek among the queue's tombstones.
+    Ok(mailboxes_awaiting_purge(view)? > 0
+        && !first_key_values(view, &start, &prefix_end(&last), 1)?.is_empty())
+}
+
 /// Completes an account's purges in a copy of its shard, so that all its kept mail can be listed.
 ///
 /// # Errors

@@ -22,6 +22,9 @@ use serde::{Deserialize, Serialize};
 /// Maximum attempts at setting a retention that others are setting too.
 const ATTEMPTS_MAX: usize = 8;
 
+/// Maximum number of commands with which one caller advances a purge: a few seconds' worth.
+const PURGE_STEPS_MAX: usize = 1_000;
+
 /// Ages in days. Like a default quota, each is inherited if `None`, and may be
 /// [`UNLIMITED`](mailrook_quota::UNLIMITED).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,6 +168,29 @@ pub async fn apply_retention(
         }
     }
     Err(StoreError::Unavailable("the account's retention keeps changing".to_owned()))
+}
+
+/// Waits until all that an account has expunged is listed as kept mail. Every command to a shard
+/// purges a little, so this sends empty ones.
+///
+/// # Errors
+/// Fails if the shard is unavailable, or if that takes too long.
+pub async fn complete_purge(
+    mailstore: &dyn Mailstore,
+    account: AccountId,
+) -> Result<(), StoreError> {
+    let is_purging = || mailstore.read_account(account, retention_call::is_purging(account));
+    if !is_purging().await? {
+        return Ok(());
+    }
+    let mut sequence = mailstore.open_operation_sequence().await?;
+    for _ in 0..PURGE_STEPS_MAX {
+        let step = mailstore.write_account(&mut sequence, account, retention_call::end(Vec::new()));
+        if step.await?.is_err() || !is_purging().await? {
+            return Ok(());
+        }
+    }
+    Err(StoreError::Unavailable("a large deletion is still in progress; try again".to_owned()))
 }
 
 async fn read_levels<P: Policy>(

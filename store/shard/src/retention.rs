@@ -96,6 +96,8 @@ pub enum RetentionQuery {
         /// First message to examine.
         first: MessageId,
     },
+    /// Checks for expunged mail that may be kept, but is not listed before its purge.
+    IsPurging,
 }
 
 /// Answer to a [`RetentionQuery`].
@@ -111,6 +113,8 @@ pub enum RetentionAnswer {
     Uids(UidSet),
     /// Messages with one of the bodies.
     WithBodies(BodyMatches),
+    /// True if more kept mail may be about to appear.
+    IsPurging(bool),
 }
 
 /// Page of the messages that have given bodies.

@@ -11,9 +11,10 @@ use mailrook_message_scan::{
     MessageScan, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict,
 };
 use mailrook_mime::decode_header;
+use mailrook_retention::complete_purge;
 use mailrook_store_api::{StoreError, meta::AccountRecord, shard::KEPT_MAILBOX_ID};
 use mailrook_types::{
-    AccountId, Envelope, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,
+    AccountId, Envelope, Feature, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,
 };
 use tokio::time::Instant;
 
@@ -168,6 +169,10 @@ impl<'a> Scan<'a> {
             mailbox_id: MailboxLocation::KEPT_ID,
             uid_validity: UidValidity::MIN,
         };
+        let mailstore = &*self.handler.mailstore;
+        if after.is_none() && mailstore.has_feature(Feature::KeptMail).await? {
+            complete_purge(mailstore, record.id).await?;
+        }
         let mut next = after.map_or(Some(Uid::MIN), Uid::next);
         while let Some(first) = next {
             let rest = UidSet::from_range(first..=Uid::MAX);

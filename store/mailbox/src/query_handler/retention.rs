@@ -16,6 +16,7 @@ use crate::{
     key::{self, account_table},
     limits::KEPT_MESSAGES_MAX,
     mailbox_reader::MailboxReader,
+    purge,
     record::AccountRecord,
     scan::first_keys,
 };
@@ -60,6 +61,9 @@ pub(super) fn answer(
                 }
             }
             RetentionAnswer::Uids(uids)
+        }
+        RetentionQuery::IsPurging => {
+            RetentionAnswer::IsPurging(record.kept.is_used() && purge::is_queued(view, account)?)
         }
         RetentionQuery::WithBodies { bodies, first } => {
             RetentionAnswer::WithBodies(with_bodies(view, account, bodies, *first)?)

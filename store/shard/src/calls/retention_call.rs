@@ -46,6 +46,13 @@ calls! {
         ShardAnswer::NoSuchAccount => None,
     }
 
+    /// Checks whether more kept mail may be about to appear.
+    pub fn is_purging(account: AccountId) -> bool {
+        ShardQuery::Retention { account, query: RetentionQuery::IsPurging };
+        ShardAnswer::Retention(RetentionAnswer::IsPurging(is_purging)) => is_purging,
+        ShardAnswer::NoSuchAccount => false,
+    }
+
     /// Reads a page of kept messages, oldest first.
     pub fn messages(account: AccountId, uids: UidSet, limit: u32) -> Option<Vec<KeptMessage>> {
         ShardQuery::Retention { account, query: RetentionQuery::Messages { uids, limit } };

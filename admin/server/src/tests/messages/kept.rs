@@ -35,17 +35,15 @@ async fn receive(server: &Server, mailbox: &str, subject: &str) {
     deliver(server, (ANN, mailbox), 1, "", &format!("Subject: {subject}\r\n\r\nneedle\r\n")).await;
 }
 
-/// Expunges all mail as its user would, and lets the purge finish.
+/// Expunges all mail as its user would.
 async fn expunge_all(server: &Server) {
     let store: &dyn Mailstore = &server.twin;
     let account = ann_id(server).await;
     let mut sequence = store.open_operation_sequence().await.unwrap();
-    for _ in 0..50 {
-        for info in store.mailboxes(account).await.unwrap().unwrap().mailboxes {
-            let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
-            let remove = account_operation::remove(info.status.id, all);
-            store.write_account(&mut sequence, account, remove).await.unwrap().unwrap();
-        }
+    for info in store.mailboxes(account).await.unwrap().unwrap().mailboxes {
+        let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
+        let remove = account_operation::remove(info.status.id, all);
+        store.write_account(&mut sequence, account, remove).await.unwrap().unwrap();
     }
 }
 
@@ -145,6 +143,17 @@ async fn mail_that_only_a_legal_hold_preserves_is_the_site_roles() {
         assert_eq!(Vec::from_iter(page.messages.iter().map(|one| &*one.subject)), expected);
         assert_eq!(found(&server, json!({})).await.len(), 3);
     }
+}
+
+#[tokio::test]
+async fn search_finds_mail_whose_purge_has_not_ended() {
+    let server = site().await;
+    keep_deleted(&server, 14).await;
+    for number in 0..200 {
+        receive(&server, "Trash", &format!("note {number}.")).await;
+    }
+    expunge_all(&server).await;
+    assert_eq!(found(&server, json!({"subject": "note 199."})).await.len(), 1);
 }
 
 #[tokio::test]
