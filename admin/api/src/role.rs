@@ -14,7 +14,7 @@ pub enum Role {
     Site,
     /// Everyday administration of specific domains.
     Domain,
-    /// Lookups, password resets, sessions, lockouts, vacation responses and queue retries.
+    /// Lookups, password resets, sessions, lockouts, vacation responses, queue retries and deleted mail.
     HelpDesk,
     /// Lookups only, without message content or secrets.
     ReadOnly,

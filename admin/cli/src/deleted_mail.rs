@@ -53,7 +53,8 @@ pub fn run(arguments: DeletedArguments, context: &Context) -> Result<(), CliErro
         let why = match keep_days {
             0 => "keeps no deleted mail (see `mailrook autoexpunge set --keep-deleted`)".to_owned(),
             _ => format!(
-                "has no such deleted mail from the last {}",
+                "has no such deleted mail from the last {} (mail is listed under its folder from \
+                 before Trash: see --dry-run without other options)",
                 counted(keep_days, "day", "days")
             ),
         };

@@ -57,7 +57,14 @@ impl RequestHandler {
         reason: String,
     ) -> Result<LegalHoldOutcome, AdminError> {
         let (scope, key) = self.legal_hold_key(scope).await?;
-        let is_new = policies::get::<LegalHold>(&*self.directory, key.clone()).await?.is_none();
+        let stored = policies::get::<LegalHold>(&*self.directory, key.clone()).await?;
+        let is_new = stored.is_none();
+        // One lift ends the legal hold for every case, so the list must show them all.
+        let reason = match stored.map(|stored| stored.value.reason) {
+            Some(old) if old.split("; ").any(|of| of == reason) => String::new(),
+            Some(old) if !old.is_empty() && !reason.is_empty() => format!("{old}; {reason}"),
+            _ => reason,
+        };
         if is_new {
             self.refuse_migrations(&key.owner).await?;
         }

@@ -65,6 +65,13 @@ async fn legal_hold_is_in_force_until_the_last_one_is_lifted() {
     let list = server.run("legal-hold/list", json!({})).await;
     let hold = &list["legal_hold_reply"]["holds"][0];
     assert_eq!((&hold["scope"], &hold["reason"]), (&of_domain()["scope"], &json!("case 1")));
+    for reason in ["case 2", "case 1"] {
+        server
+            .run("legal-hold/set", json!({"scope": {"domain": "a.test"}, "reason": reason}))
+            .await;
+    }
+    let list = server.run("legal-hold/list", json!({})).await;
+    assert_eq!(list["legal_hold_reply"]["holds"][0]["reason"], "case 1; case 2");
 
     server.run("legal-hold/set", of_ann()).await;
     let lifted = server.run("legal-hold/lift", of_ann()).await;
