@@ -313,22 +313,28 @@ pub async fn archive_group(
     let (shard, until) = (group.shard, group.committed_index);
     let nodes = own_first(&group.nodes, job.only_seen_by(workers.own_id));
     let archive = |node, after| workers.archive_log(node, job, shard, after, until);
-    archive_from_replicas(shard, nodes, after, archive).await
+    archive_from_replicas(shard, nodes, group.learners.clone(), after, archive).await
 }
 
-/// Archives from the first node that succeeds, and asks the others for the entries that it lacks.
+/// Archives from the first node that succeeds, and asks the others, and then the learners, for the
+/// entries that it lacks.
 async fn archive_from_replicas<F: Future<Output = Result<ArchivedLog, TaskError>>>(
     shard: ShardId,
     nodes: Vec<NodeId>,
+    learners: Vec<NodeId>,
     after: Option<u64>,
     archive: impl Fn(NodeId, Option<u64>) -> F,
 ) -> Result<ArchivedLog, TaskError> {
     let mut result: Result<ArchivedLog, TaskError> = Err(TaskError::NoReplica(shard));
-    for node in nodes {
-        let Ok(log) = &mut result else {
-            result = archive(node, after).await;
-            continue;
-        };
+    let mut nodes = nodes.into_iter();
+    for node in nodes.by_ref() {
+        result = archive(node, after).await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    let mut log = result?;
+    for node in nodes.chain(learners) {
         match (log.gap, log.cause) {
             (Some((first, last)), Some(GapCause::Purged)) => {
                 if let Ok(other) = archive(node, Some(first.saturating_sub(1))).await {
@@ -341,7 +347,7 @@ async fn archive_from_replicas<F: Future<Output = Result<ArchivedLog, TaskError>
             _ => break,
         }
     }
-    result
+    Ok(log)
 }
 
 #[cfg(test)]
@@ -374,6 +380,7 @@ mod tests {
                     timeline: 0,
                     leader: NodeId(1),
                     nodes: Vec::new(),
+                    learners: Vec::new(),
                     members: Vec::new(),
                 }
             })
@@ -391,7 +398,7 @@ mod tests {
     async fn archive(responses: &[&str]) -> (Option<(u64, u64)>, Vec<Option<u64>>) {
         let asked = std::cell::RefCell::new(Vec::new());
         let nodes = (0..responses.len() as u64).map(NodeId).collect();
-        let log = archive_from_replicas(ShardId(1), nodes, None, |node, after| {
+        let log = archive_from_replicas(ShardId(1), nodes, Vec::new(), None, |node, after| {
             asked.borrow_mut().push(after);
             let log = serde_json::from_str(responses[node.0 as usize]);
             std::future::ready(log.map_err(|_| TaskError::ReplicaLagging))
@@ -409,6 +416,22 @@ mod tests {
         let filled = archive(&["null", new, older, COMPLETE, COMPLETE]).await;
         assert_eq!(filled, (None, vec![None, None, Some(10), Some(10)]));
         assert_eq!(archive(&[new, older, new, "null"]).await.0, Some((11, 15)));
+    }
+
+    #[tokio::test]
+    async fn a_learner_fills_a_gap_but_does_not_replace_the_archiver() {
+        let (primary, standby) = (NodeId(1), NodeId(2));
+        let caught_up = r#"{"index":30,"gap":[11,20],"cause":"purged"}"#;
+        for (response, expected) in [(caught_up, Some(None)), ("null", None)] {
+            let archive = |node: NodeId, _after: Option<u64>| {
+                let response = if node == primary { response } else { COMPLETE };
+                let log = serde_json::from_str::<ArchivedLog>(response);
+                std::future::ready(log.map_err(|_| TaskError::ReplicaLagging))
+            };
+            let log =
+                archive_from_replicas(ShardId(1), vec![primary], vec![standby], None, archive);
+            assert_eq!(log.await.ok().map(|log| log.gap), expected);
+        }
     }
 
     #[tokio::test]

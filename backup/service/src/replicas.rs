@@ -23,6 +23,8 @@ pub struct BackedUpGroup {
     pub leader: NodeId,
     /// Nodes with a running replica. Followers come first, because leaders are busier.
     pub nodes: Vec<NodeId>,
+    /// Learners that have data on the leader's timeline. They only fill gaps in the archived log.
+    pub learners: Vec<NodeId>,
     /// All voters and learners.
     pub members: Vec<NodeId>,
 }
@@ -86,6 +88,7 @@ fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, TaskError>> {
     let of_group = |group: &mailrook_control::ReportedGroup| {
         let leader = group.status.as_ref().filter(|_| group.leader.is_some());
         let committed = leader.map_or(0, |leader| leader.committed_index);
+        let mut learners = Vec::new();
         let replicas = cluster.reports.iter().filter_map(|(node, report)| {
             let replica = (report.groups.iter()).find(|replica| replica.shard == group.shard)?;
             // A replica that predates a recovery runs until it is quarantined.
@@ -96,7 +99,12 @@ fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, TaskError>> {
             let rank = match replica.role {
                 RaftRole::Follower => (0, lag),
                 RaftRole::Leader => (1, 0),
-                // A learner is either still catching up or about to be removed.
+                // A learner may be catching up or about to be removed. But after a switch-over, the
+                // former primary is one, and may have the only copy of some entries.
+                RaftRole::Learner if replica.applied_index > 0 => {
+                    learners.push(*node);
+                    return None;
+                }
                 RaftRole::Learner | RaftRole::Candidate | RaftRole::Stopped { .. } => return None,
             };
             Some((rank, *node))
@@ -104,7 +112,8 @@ fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, TaskError>> {
         let mut replicas: Vec<_> = replicas.collect();
         replicas.sort();
         let nodes = replicas.into_iter().map(|(_, node)| node).collect();
-        seen(group.shard, group.leader.zip(leader), nodes)
+        let group = seen(group.shard, group.leader.zip(leader), nodes);
+        group.map(|group| BackedUpGroup { learners, ..group })
     };
     groups.map(of_group).collect()
 }
@@ -127,7 +136,60 @@ fn seen(
             timeline: timeline_of(leader.term),
             leader: id,
             nodes,
+            learners: Vec::new(),
             members: leader.voters.iter().chain(&leader.learners).copied().map(NodeId).collect(),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use mailrook_backup::first_term;
+
+    use super::*;
+
+    fn report(role: RaftRole, timeline: u64, applied_index: u64) -> mailrook_control::NodeReport {
+        let status = GroupStatus {
+            shard: ShardId(1),
+            role,
+            leader: Some(1),
+            term: first_term(timeline),
+            led_for_ms: None,
+            voters: vec![1],
+            learners: vec![2, 3, 4],
+            changing: false,
+            progress: Vec::new(),
+            last_index: applied_index,
+            committed_index: applied_index,
+            applied_index,
+            flushed_index: 0,
+            purged_index: 0,
+            log_time_ms: 0,
+            in_flight_bytes: 0,
+        };
+        mailrook_control::NodeReport {
+            disk_full: false,
+            disk_free_bytes: 0,
+            groups: vec![status],
+            health: None,
+            repairs: Vec::new(),
+            disk_usage: None,
+        }
+    }
+
+    #[test]
+    fn only_learners_with_data_on_the_timeline_may_fill_gaps() {
+        let reports = [
+            (NodeId(1), report(RaftRole::Leader, 1, 80)),
+            (NodeId(2), report(RaftRole::Learner, 1, 80)),
+            (NodeId(3), report(RaftRole::Learner, 0, 80)),
+            (NodeId(4), report(RaftRole::Learner, 1, 0)),
+        ];
+        let cluster =
+            ClusterState::new(<_>::default(), vec![], reports.into(), vec![], BTreeSet::new());
+        let group = of_cluster(&cluster).remove(0).unwrap();
+        assert_eq!((group.nodes, group.learners), (vec![NodeId(1)], vec![NodeId(2)]));
     }
 }

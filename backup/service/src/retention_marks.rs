@@ -60,6 +60,7 @@ mod tests {
             timeline: 4,
             leader: NodeId(1),
             nodes: vec![NodeId(1)],
+            learners: Vec::new(),
             members: members.to_vec(),
         });
         // A new coordinator has not found the end of shard 2's archive yet.

@@ -448,6 +448,7 @@ mod tests {
             timeline: 0,
             leader: NodeId(1),
             nodes: nodes.iter().copied().map(NodeId).collect(),
+            learners: Vec::new(),
             members: Vec::new(),
         }
     }
