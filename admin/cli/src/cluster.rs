@@ -284,18 +284,24 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
             }
             let ms = |TimeSpan(time)| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             let empty_if_none = |name: String| if name == "none" { String::new() } else { name };
+            let primary = arguments.primary.map(empty_if_none);
             let request = AdminRequest::ClusterSet {
                 copies: arguments.copies,
                 heal_after_ms: arguments.heal_after.map(ms),
                 shards,
                 auto_shards: arguments.shards == Some(ShardCount::Auto),
                 preferred_zone: arguments.preferred_zone.map(empty_if_none),
-                primary: arguments.primary.map(empty_if_none),
+                primary: primary.clone(),
                 auto_rebalance_bytes_per_second: arguments.auto_rebalance,
                 upgrade_after_ms: arguments.upgrade_after.map(ms),
                 force,
             };
-            done(context, &request, "Updated the cluster settings.".to_owned())
+            let reply = context.ask(&request)?;
+            if let Some(name) = primary.filter(|name| !name.is_empty()) {
+                crate::pair::wait_for_primary(context, &name)?;
+            }
+            context.output.print(&reply, || "Updated the cluster settings.".to_owned());
+            Ok(())
         }
         ClusterCommand::Move(arguments) => moves::run(arguments, context),
         ClusterCommand::Rebalance(arguments) => moves::rebalance(&arguments, context),

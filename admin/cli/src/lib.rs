@@ -48,6 +48,7 @@ mod names;
 mod namespace;
 mod offboard;
 mod output;
+mod pair;
 mod password;
 pub mod point_in_time;
 mod queue;

@@ -8,8 +8,8 @@ use std::{
 use clap::Args;
 use mailrook_admin_api::{
     AdminRequest, BackupStatus, ClusterStatus, Finding, ListenerInfo, LocalClusterView,
-    LocalReplicaStatus, MigrationSummary, NodeLossImpact, PairStatus, PeerNodeStatus,
-    QueueOverview, RaftGroupStatus, ScrubStatus, ServerStatus,
+    LocalReplicaStatus, MigrationSummary, NodeLossImpact, PeerNodeStatus, QueueOverview,
+    RaftGroupStatus, ScrubStatus, ServerStatus,
 };
 use mailrook_config::TimeSpan;
 use mailrook_doctor::{UPGRADE_ADVICE, advice_beyond_status, downgrade_window, problems};
@@ -129,7 +129,7 @@ fn screen(text: &str) -> String {
 fn text(status: &ServerStatus) -> String {
     let mut parts = vec![headline(status), own(status)];
     match (&status.cluster, &status.cluster_unreached) {
-        (Some(seen), _) => parts.extend(cluster(seen)),
+        (Some(seen), _) => parts.extend(cluster(seen, &status.reported_problems)),
         (None, Some(known)) => parts.extend(unreached(known)),
         (None, None) => {}
     }
@@ -248,7 +248,7 @@ fn backup_line(backup: &BackupStatus) -> String {
     let last = match backup.last_age_seconds {
         Some(age @ ..60) => format!("latest {} old", span(age)),
         Some(age) => format!("latest {} old", span(age - age % 60)),
-        None => "none yet".to_owned(),
+        None => "none known".to_owned(),
     };
     let lag = match backup.lag_seconds {
         Some(lag) => format!(", Raft log archived up to {} ago", span(lag)),
@@ -319,16 +319,10 @@ fn unreached(known: &LocalClusterView) -> [String; 3] {
 }
 
 /// Describes the cluster as this node sees it.
-fn cluster(cluster: &ClusterStatus) -> Vec<String> {
+fn cluster(cluster: &ClusterStatus, reported: &[Finding]) -> Vec<String> {
     let mut parts = vec![node_table(&cluster.nodes, false)];
-    if let Some(PairStatus { primary, standby, lag }) = &cluster.pair {
-        parts.push(match standby {
-            Some(standby) => format!(
-                "Primary: {primary}\nStandby: {standby} (lag in Raft log entries: {lag}). To take \
-                 over, run there: mailrook recover --lost {primary}"
-            ),
-            None => format!("Primary: {primary}\nStandby: none"),
-        });
+    if let Some(pair) = &cluster.pair {
+        parts.push(crate::pair::describe(cluster, pair, reported));
     } else if cluster.copies == 1 {
         let reminder =
             "Mail is NOT replicated. Once the nodes have room: mailrook cluster set --replicas 3";

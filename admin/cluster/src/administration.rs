@@ -122,6 +122,16 @@ impl ClusterAdministration {
         force: bool,
         keep_secret: bool,
     ) -> Result<(), AdminError> {
+        if let Some(partner) = self.node.pair_state().and_then(|pair| pair.partner)
+            && !self.node.is_primary()
+            && self.neighbours.is_down(partner)
+        {
+            let partner = self.neighbours.name(partner.0);
+            return Err(AdminError::Refused(format!(
+                "this node can change nothing without {partner}: if that is lost, switch it off, \
+                 and first run `mailrook recover --lost {partner}` here"
+            )));
+        }
         let view = self.view().await?;
         Feature::LostNodes.require(view.settings.feature_level)?;
         let members = view.nodes.iter().filter(|node| node.is_member());
@@ -129,7 +139,15 @@ impl ClusterAdministration {
         let (mut remaining, reached_by) = (view.clone(), self.reached_by(record.id));
         let marker = meta_query::setting(SETTING_RESTORED_IN_PARTS.to_owned());
         let is_down = reached_by.is_none() && !view.reports.contains_key(&record.id);
-        if !is_down && !force {
+        if !force {
+            // It is refused, so it seems down even while it serves clients.
+            if self.neighbours.is_absent(record.id) {
+                return Err(AdminError::Refused(format!(
+                    "{name} may have mail that is not merged yet: start it if you can. If both \
+                     nodes have gone on alone, run `mailrook recover --keep NODE`. --force gives \
+                     that mail up"
+                )));
+            }
             check_merged(&*self.directory, record).await?;
         }
         if is_down && self.directory.read(marker).await?.is_some() {

@@ -69,6 +69,16 @@ impl ClusterPeers {
         })
     }
 
+    /// True if the node was declared lost by the other of its pair, and has not returned.
+    pub(crate) fn is_absent(&self, node: NodeId) -> bool {
+        self.book.partner().absence().is_some_and(|absence| absence.node == node)
+    }
+
+    /// True if there is no link to the node.
+    pub(crate) fn is_down(&self, node: NodeId) -> bool {
+        self.others().iter().any(|other| other.id == node.0 && other.link != UP)
+    }
+
     /// IDs and names of the other nodes.
     pub fn members(&self) -> Vec<(NodeId, String)> {
         let known = self.book.others().into_iter();

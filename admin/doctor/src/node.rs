@@ -96,7 +96,8 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         });
     }
     if let Some(backup) = &status.backup {
-        notes.subsystem(Subsystem::Backup, |notes| judge_backup(notes, backup));
+        let is_cut_off = status.cluster_unreached.is_some();
+        notes.subsystem(Subsystem::Backup, |notes| judge_backup(notes, backup, is_cut_off));
     }
     if let Some(summary) = &status.migrations {
         notes.subsystem(Subsystem::Migration, |notes| super::migrations::judge(notes, summary));
@@ -113,7 +114,9 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     if status.ready && status.cluster_unreached.is_none() {
         notes.good("The server is ready.");
     }
-    [notes.into_findings(), status.reported_problems.clone()].concat()
+    let mut findings = [notes.into_findings(), status.reported_problems.clone()].concat();
+    super::pair::drop_consequences_of_split(&mut findings);
+    findings
 }
 
 fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
@@ -272,7 +275,7 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
     );
 }
 
-fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
+fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus, is_cut_off: bool) {
     if recovery::judge_site(notes, backup) {
         return;
     }
@@ -292,6 +295,8 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
     let advice = "Run `mailrook backup create` to start a backup now and see any error.";
     let is_running = backup.run.is_some();
     match backup.last_age_seconds {
+        // Only the directory knows the last backup.
+        None if is_cut_off => {}
         // Do not warn while the first backup is running: it may take a day.
         None if is_running && backup.troubles.is_empty() => {}
         None => notes.add(Severity::Warning, format!("There is no backup yet{because}."), advice),

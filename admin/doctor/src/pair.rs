@@ -1,8 +1,23 @@
 //! Problems of a primary or a standby that has no quorum without its partner.
 
-use mailrook_admin_api::{LocalClusterView, Severity};
+use mailrook_admin_api::{Finding, LocalClusterView, Severity};
 
 use super::findings_builder::FindingsBuilder;
+
+/// Words in the problem of a primary that does not wait for its standby.
+pub const PRIMARY_ALONE: &str = "is alone: a failover may lose new mail";
+
+/// Words in the problem of two nodes that were both recovered.
+pub const PAIR_SPLIT: &str = "have both gone on alone";
+
+/// Drops the consequences of a split, whose advice would give up the other node's mail.
+pub(super) fn drop_consequences_of_split(findings: &mut Vec<Finding>) {
+    if findings.iter().any(|finding| finding.found.contains(PAIR_SPLIT)) {
+        let commands = ["node replace", "node token", "recover --lost"];
+        let misleads = |advice: &str| commands.iter().any(|command| advice.contains(*command));
+        findings.retain(|finding| !finding.advice.as_deref().is_some_and(misleads));
+    }
+}
 
 /// Advice for a starting primary that waits for `standby`.
 pub fn awaited_standby_advice(standby: &str) -> String {
@@ -43,7 +58,20 @@ pub(super) fn judge_absent_partner(notes: &mut FindingsBuilder, view: &LocalClus
 mod tests {
     use serde_json::json;
 
+    use super::*;
     use crate::{problems, testing::status};
+
+    #[test]
+    fn split_hides_the_advice_to_replace_a_node() {
+        let finding = |found: &str, advice: &str| {
+            Finding::new(Severity::Broken, "node", &"n1", found.to_owned()).with_advice(advice)
+        };
+        let mut status = status();
+        status.reported_problems =
+            vec![finding(PRIMARY_ALONE, "node replace n2"), finding(PAIR_SPLIT, "recover --keep")];
+        let found = problems(&status);
+        assert!(found.len() == 1 && found[0].found == PAIR_SPLIT, "{found:?}");
+    }
 
     #[test]
     fn absent_partner_is_one_problem_whose_command_needs_no_key() {

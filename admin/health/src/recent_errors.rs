@@ -9,6 +9,7 @@ use std::{
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_cluster::CHECKED_ELSEWHERE;
+use mailrook_control::PARTNER_WENT_ON;
 use mailrook_types::{Domain, Timestamp};
 use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber, callsite::Identifier, field::Field};
@@ -67,14 +68,20 @@ impl<S: Subscriber> Layer<S> for RecentErrors {
         if *metadata.level() != Level::ERROR || !is_ours || has_own_check {
             return;
         }
-        let (mut message, mut shard) = (String::new(), String::new());
+        let (mut message, mut shard, mut is_takeover) = (String::new(), String::new(), false);
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             if field.name() == "message" {
                 message = format!("{value:?}");
             } else if field.name() == "shard" {
                 shard = format!("shard {value:?}: ");
+            } else if field.name() == "cause" {
+                is_takeover = format!("{value:?}").contains(PARTNER_WENT_ON);
             }
         });
+        // A former primary stops its replicas as a normal step of its return.
+        if is_takeover {
+            return;
+        }
         message.insert_str(0, &shard);
         let last = Timestamp::now();
         let mut errors = self.0.lock();
@@ -139,6 +146,7 @@ mod tests {
                     tracing::error!(user = "alice", "the store is damaged");
                 }
                 tracing::warn!("a client went away");
+                tracing::error!(cause = PARTNER_WENT_ON, "a replica was stopped");
                 tracing::error!(target: "openraft::core", "an internal state");
                 tracing::error!(target: CHECKED_ELSEWHERE, "the certificate has expired");
                 tracing::error!(target: mailrook_supervisor::LOG_TARGET, "a job crashed");

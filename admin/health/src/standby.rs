@@ -2,6 +2,7 @@
 
 use mailrook_admin_api::{Finding, Severity, Subsystem, list_shards};
 use mailrook_cluster::PairState;
+use mailrook_doctor::PRIMARY_ALONE;
 use mailrook_transport::NodeName;
 
 /// Returns a finding if the node `name` is a primary that does not wait for its standby.
@@ -10,10 +11,10 @@ pub fn standby_problem(name: &str, pair: &PairState) -> Option<Finding> {
         return None;
     }
     let shards = list_shards(&pair.unprotected);
-    let found = format!("The primary {name} is alone: a failover may lose new mail of {shards}.");
+    let found = format!("The primary {name} {PRIMARY_ALONE} of {shards}.");
     let advice = match pair.partner.map(NodeName) {
         Some(standby) => format!(
-            "Start or repair {standby}. The primary waits for it again once it has caught up. If it \
+            "The primary waits for {standby} again once that runs and has caught up. If it \
              is lost for good, run `mailrook node replace {standby}`, and join a new node."
         ),
         None => {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_cluster::{Node, QuorumRecovery, simulation::run_blocking};
 use mailrook_config::Config;
+use mailrook_doctor::PAIR_SPLIT;
 use mailrook_recovery::{
-    HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem,
+    HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem, describe_left,
 };
 use mailrook_restore::{TableMerger, recovery_files};
 
@@ -58,7 +59,7 @@ pub(super) async fn attach(
 
 /// Lists the agent's problems for `status`.
 pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
-    let finding = |problem| {
+    let finding = |problem: RecoveryProblem| {
         let severity = match problem {
             RecoveryProblem::LeftUnmerged(_) => Severity::Warning,
             _ => Severity::Broken,
@@ -83,7 +84,7 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
                  has accepted since.",
             ),
             RecoveryProblem::Split(name) => (
-                format!("This node and {name} have both gone on alone, and refuse each other."),
+                format!("This node and {name} {PAIR_SPLIT}, and refuse each other."),
                 "Run `mailrook recover --keep NODE` with the one that stays the primary. The other \
                  then adds its mail, and becomes the standby.",
             ),
@@ -96,15 +97,26 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
             ),
             RecoveryProblem::LeftUnmerged(lines) => (
                 format!(
-                    "These changes from before this node's return were not merged: {}{}.",
-                    lines[..lines.len().min(LINES_SHOWN)].join("; "),
-                    if lines.len() > LINES_SHOWN { "; and more" } else { "" }
+                    "Changes from before this node's return were not merged, or have revoked \
+                     access ({} in all).",
+                    lines.len()
                 ),
-                "Repeat those that you want. `mailrook recover` lists all, and dismisses them.",
+                "Repeat the changes that you want. To undo a revocation, run `mailrook account \
+                 enable`, or set the password or right again. `mailrook recover` lists all, and \
+                 dismisses them.",
             ),
         };
         let finding = Finding::new(severity, "node", &"recovery", found);
         finding.with_advice(advice).in_subsystem(Subsystem::Replica)
     };
-    agent.problems().into_iter().map(finding).collect()
+    let mut findings = Vec::new();
+    for problem in agent.problems() {
+        findings.push(finding(problem.clone()));
+        let RecoveryProblem::LeftUnmerged(lines) = problem else { continue };
+        findings.extend(lines.iter().take(LINES_SHOWN).map(|line| {
+            Finding::new(Severity::Warning, "node", &"recovery", describe_left(line) + ".")
+                .in_subsystem(Subsystem::Replica)
+        }));
+    }
+    findings
 }

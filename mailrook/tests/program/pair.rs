@@ -47,6 +47,8 @@ fn split_brain_is_merged_although_the_merge_is_killed() {
     site.delete("first");
     site.submit();
     add_account(&site);
+    let said = site.node().refused(&words("node replace n1"));
+    assert!(said.contains("not merged yet"), "{said}");
     site.machines.kill(&[1]);
 
     site.machines.nodes[0].signal(Signal::CONT);
@@ -81,11 +83,13 @@ fn split_brain_is_merged_although_the_merge_is_killed() {
     assert_eq!((queued.len(), held.count()), (2, 1), "{queued:?}");
     let said = site.run("recover --yes");
     assert!(said.contains("1 queued message, now held"), "{said}");
+    assert!(said.contains("Revoked by the merge: "), "{said}");
     site.run("queue delete --recipient far.test --yes");
     site.machines.nodes.iter().for_each(|node| node.until_status("all is well"));
 
     let before = next_uids(&site);
     site.run(&from_guide("cluster set --primary mail1"));
+    assert!(site.run("status").contains("Primary: n1\n"));
     until_pair(&mut site, 0);
     assert_eq!(next_uids(&site), before);
     site.check_mail();
@@ -122,6 +126,8 @@ fn sides_that_were_both_recovered_wait_for_the_operator() {
     let mut site = start_pair(2);
     site.machines.kill(&[0]);
     site.at = 1;
+    site.node().until_status("serves nothing");
+    assert!(site.node().refused(&words("node replace n1")).contains("recover --lost n1"));
     site.run("recover --lost n1 --yes");
     site.deliver("of the standby");
     site.machines.kill(&[1]);
@@ -134,6 +140,13 @@ fn sides_that_were_both_recovered_wait_for_the_operator() {
 
     site.machines.nodes[1].serve();
     site.machines.nodes.iter().for_each(|node| node.until_status("have both gone on alone"));
+    for (at, other) in [(0, "n2"), (1, "n1")] {
+        let node = &site.machines.nodes[at];
+        assert!(!node.run(&["status"]).1.contains("node replace"));
+        assert!(node.refused(&["node", "replace", other]).contains("recover --keep"));
+        assert!(node.refused(&["recover", "--yes"]).contains("recover --keep"));
+        assert_eq!(node.run(&["recover", "--keep", "nope", "--yes"]).1, "");
+    }
     site.run(&from_guide("recover --keep mail1"));
     until_pair(&mut site, 0);
     site.check_mail();

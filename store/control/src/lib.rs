@@ -77,7 +77,7 @@ pub use move_metrics::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
 pub use node_config::NodeConfig;
 pub use node_report::NodeReport;
 pub use pair::{SETTING_PRIMARY, announce_primary, fetch_primary, set_primary};
-pub use partner_admission::{Absence, PartnerAdmission};
+pub use partner_admission::{Absence, PARTNER_WENT_ON, PartnerAdmission};
 pub use peer_admission::PeerAdmission;
 pub use peer_service::{PeerService, PeerServices, call_peer};
 pub use recovered_groups::QuorumRecoveredGroups;

@@ -10,6 +10,10 @@ use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+/// Reason for which a node of a pair is refused, and stops its replicas before it returns.
+pub const PARTNER_WENT_ON: &str =
+    "the other node of the pair has gone on alone, after `mailrook recover`";
+
 /// Node of a pair that the cluster goes on without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
@@ -89,8 +93,7 @@ impl PartnerAdmission {
         let taken_over = |takeover| PeerRejectionCode::TakenOver { takeover };
         Err(PeerRejection {
             code: absence.takeover.map_or(PeerRejectionCode::Unspecified, taken_over),
-            message: "the other node of the pair has gone on alone, after `mailrook recover`"
-                .into(),
+            message: PARTNER_WENT_ON.into(),
         })
     }
 

@@ -8,7 +8,7 @@ use crate::{
     PlacementGroup,
     cluster_index::ClusterIndex,
     disk_space::{BytesByNode, REBUILD_PERCENT},
-    placement_input::quorum_size,
+    placement_input::{NodePlacementState, quorum_size},
     target::{TargetPlacement, can_take_replica},
 };
 
@@ -73,12 +73,21 @@ pub(crate) fn diagnose(
             ),
         ));
     } else if is_short {
+        // A third node would end the mode.
+        let mut members = cluster.nodes().filter(|node| node.state != NodePlacementState::Removed);
+        let standby = cluster.primary().and_then(|id| members.find(|node| node.id != id));
         all.push(shortage(
             match target.replica_nodes.len() {
                 1 => "only one node can hold a replica".to_owned(),
                 some => format!("only {some} nodes can hold a replica"),
             },
-            "Add a node with `mailrook node token`, or return a drained, full or failed one to service.",
+            match standby.map(|node| cluster.name(node.id)) {
+                Some(name) => format!(
+                    "Keep {name} running, so that it catches up as the standby. If it is lost for \
+                     good, run `mailrook node replace {name}`."
+                ),
+                None => "Add a node with `mailrook node token`, or return a drained, full or failed one to service.".to_owned(),
+            },
         ));
     }
     let reasons: Vec<&str> = all.iter().map(|one| one.reason.as_str()).collect();

@@ -27,14 +27,7 @@ const NOT_SPLIT: &str =
 /// Fails unless both nodes answer, and refuse each other.
 pub async fn keep_node(channel: &dyn RecoveryChannel, name: &str) -> Result<(), RecoveryError> {
     let own = description(channel.call(Request::Describe).await)?;
-    let absent =
-        own.absent().and_then(|id| Some((id, own.removed.get(&id)?, own.members.get(&own.id)?)));
-    let (absent, other, local) = absent.ok_or_else(|| RecoveryError::failed(NOT_SPLIT))?;
-    let (request, yields) = match (refers_to(name, &local.name), refers_to(name, other)) {
-        (true, false) => (Request::Keep, other),
-        (false, true) => (Request::Keep.relayed(absent, String::new()), &local.name),
-        _ => return Err(RecoveryError::Failed(format!("--keep takes {} or {other}", local.name))),
-    };
+    let (request, yields) = keep_request(&own, name)?;
     channel.call(request).await?;
     let deadline = Instant::now() + RESTART_WINDOW;
     while !description(channel.call(Request::Describe).await).is_ok_and(|of| of.absent().is_none())
@@ -47,6 +40,39 @@ pub async fn keep_node(channel: &dyn RecoveryChannel, name: &str) -> Result<(), 
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// Checks that the pair is split, and that `keep` names one of its nodes. It changes nothing.
+///
+/// # Errors
+/// Fails like [`keep_node`].
+pub async fn check_split(
+    channel: &dyn RecoveryChannel,
+    keep: Option<&str>,
+) -> Result<(), RecoveryError> {
+    let own = description(channel.call(Request::Describe).await)?;
+    let absent = own.absent().ok_or_else(|| RecoveryError::failed(NOT_SPLIT))?;
+    if let Some(name) = keep {
+        keep_request(&own, name)?;
+    }
+    let other = channel.call(Request::DescribeToPartner.relayed(absent, String::new())).await;
+    let is_split = description(other)?.absent() == Some(own.id);
+    if is_split { Ok(()) } else { Err(RecoveryError::failed(NOT_SPLIT)) }
+}
+
+/// Returns the request that keeps the node `name`, and the name of the node that yields.
+fn keep_request<'a>(
+    own: &'a NodeDescription,
+    name: &str,
+) -> Result<(Request, &'a str), RecoveryError> {
+    let absent =
+        own.absent().and_then(|id| Some((id, own.removed.get(&id)?, own.members.get(&own.id)?)));
+    let (absent, other, local) = absent.ok_or_else(|| RecoveryError::failed(NOT_SPLIT))?;
+    match (refers_to(name, &local.name), refers_to(name, other)) {
+        (true, false) => Ok((Request::Keep, other.as_str())),
+        (false, true) => Ok((Request::Keep.relayed(absent, String::new()), local.name.as_str())),
+        _ => Err(RecoveryError::Failed(format!("--keep takes {} or {other}", local.name))),
+    }
 }
 
 impl RecoveryAgent {

@@ -34,8 +34,11 @@ pub use agent::{LocalReplicas, NodeAccess, RecoveryAgent, RecoveryDialer};
 pub use coordinator::RESTART_WINDOW;
 pub use files::RecoveryFiles;
 pub use follow_up::RecoveryProblem;
-pub use keep::keep_node;
-pub use merger::{HistoryMerger, MergeOutcome, ReturnedGroup, ReturnedState, ReturnedTables};
+pub use keep::{check_split, keep_node};
+pub use merger::{
+    HistoryMerger, MergeOutcome, REVOKED, ReturnedGroup, ReturnedState, ReturnedTables,
+    describe_left,
+};
 pub use pair::PairPlan;
 pub use plan::{Decision, GroupDecision, GroupSource, Member, Plan, PlanRecord, Stage};
 pub use protocol::{

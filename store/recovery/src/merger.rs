@@ -56,3 +56,11 @@ pub struct MergeOutcome {
     /// Groups with unreadable records. Their tables are quarantined instead of reused.
     pub damaged: BTreeSet<ShardId>,
 }
+
+/// Start of a line in [`MergeOutcome::left`] that reports a repeated revocation.
+pub const REVOKED: &str = "Revoked by the merge: ";
+
+/// Words a line of [`MergeOutcome::left`] so that it needs no heading.
+pub fn describe_left(line: &str) -> String {
+    if line.starts_with(REVOKED) { line.to_owned() } else { format!("Not merged: {line}") }
+}

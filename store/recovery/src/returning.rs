@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
 use mailrook_cluster::{FormerTables, ImportPosition, Node};
+use mailrook_control::PARTNER_WENT_ON;
 use mailrook_kv::{KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView};
 use mailrook_mailbox::{ShardCommand, skip_count};
 use mailrook_pacing::Backoff;
@@ -16,6 +17,7 @@ use crate::{
     HistoryMerger, MergeOutcome, RecoveryAgent, RecoveryError, ReturnedGroup, ReturnedState,
     ReturnedTables,
     agent::blocking,
+    describe_left,
     fork::ForkRecord,
     return_record::{ReturnRecord, ReturnStage},
 };
@@ -37,7 +39,7 @@ impl RecoveryAgent {
         let mut returned = self.returned.lock();
         let access = self.access()?;
         if let Ok(node) = access.node() {
-            node.fence("the other node has taken over");
+            node.fence(PARTNER_WENT_ON);
         }
         let left = returned.as_ref().map(|record| record.left.clone()).unwrap_or_default();
         let record =
@@ -95,7 +97,7 @@ impl RecoveryAgent {
         } else {
             let mut left = self.merge(client, Arc::clone(merger)).await?;
             left.extend((record.stage == ReturnStage::Yielded).then(|| LOG_DAMAGED.to_owned()));
-            left.iter().for_each(|line| tracing::warn!("not merged: {line}"));
+            left.iter().for_each(|line| tracing::warn!("{}", describe_left(line)));
             self.update_return(takeover, |record| {
                 record.stage = ReturnStage::Merged(merged_at);
                 record.left.extend(left);

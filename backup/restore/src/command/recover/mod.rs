@@ -16,7 +16,7 @@ use mailrook_admin_cli::{CliError, Context, confirm::confirm};
 use mailrook_backup::Identity;
 use mailrook_cluster::Node;
 use mailrook_config::{Config, ConfigError, ConfigSource};
-use mailrook_recovery::{Plan, RecoveryError, RecoveryFiles, Stage, Survey};
+use mailrook_recovery::{Plan, RecoveryError, RecoveryFiles, Stage, Survey, check_split};
 use mailrook_types::{NodeRole, ShardId};
 use tokio::runtime::{Builder, Runtime};
 
@@ -164,6 +164,13 @@ impl Recover<'_> {
             // The next survey shows what has become of the plan.
             step.or_else(|error| if error.is_temporary() { Ok(()) } else { Err(to_cli(error)) })?;
             survey = self.survey(&channel, true)?;
+        }
+        if !summary.has_plan() && self.runtime.block_on(check_split(channel.agent(), None)).is_ok()
+        {
+            return Err(refused(
+                "both nodes have gone on alone, and refuse each other: name the one that stays the \
+                 primary with `mailrook recover --keep NODE`",
+            ));
         }
         self.dismiss_unmerged(&survey, &mut summary)?;
         self.follow_up(&channel, survey, &backup, &mut summary)?;

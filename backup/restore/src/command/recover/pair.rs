@@ -1,7 +1,7 @@
 //! The command's steps that are particular to a pair with a primary and a standby.
 
 use mailrook_admin_cli::CliError;
-use mailrook_recovery::{PairPlan, Plan, Survey, keep_node};
+use mailrook_recovery::{PairPlan, Plan, Survey, check_split, describe_left, keep_node};
 use mailrook_types::Timestamp;
 
 use super::{GO_AHEAD, Recover, channel::Channel, summary::Summary, to_cli};
@@ -9,6 +9,7 @@ use super::{GO_AHEAD, Recover, channel::Channel, summary::Summary, to_cli};
 impl Recover<'_> {
     /// Ends a split of the pair in favour of the node `name`.
     pub(super) fn keep(&self, channel: &Channel, name: &str) -> Result<(), CliError> {
+        self.runtime.block_on(check_split(channel.agent(), Some(name))).map_err(to_cli)?;
         let mut summary = Summary::new(self);
         summary.say(&format!(
             "{name} stays the primary, and restarts. The other node becomes its standby, and adds \
@@ -42,11 +43,11 @@ impl Recover<'_> {
         summary: &mut Summary<'_>,
     ) -> Result<(), CliError> {
         let lines = survey.nodes.values().flat_map(|node| &node.unmerged);
-        let lines = String::from_iter(lines.map(|line| format!("\n  {line}")));
+        let lines = String::from_iter(lines.map(|line| format!("\n  {}", describe_left(line))));
         if lines.is_empty() || summary.has_plan() {
             return Ok(());
         }
-        summary.say(&format!("These changes of a former primary were not merged:{lines}"));
+        summary.say(&format!("The merge of a former primary reports:{lines}"));
         if self.arguments.dry_run {
             return Ok(());
         }

@@ -95,6 +95,8 @@ impl ReturnedAccount<'_, '_> {
             && let Some(why) = once(&step, || self.add_to_folders(&mut transfer, new.clone()))?
         {
             self.drop_present(&mut new, &mut LiveCopies::load(transfer.target)?);
+            let why =
+                why.replace(", then retry", "") + "; then deliver with `mailrook queue release`";
             self.hold(&new, self.live_destination(&address), &why, report)?;
         }
         transfer.restore_kept(kept, false)?;
@@ -168,8 +170,11 @@ impl ReturnedAccount<'_, '_> {
     /// Holds the new mail of an account that the cluster lacks.
     fn hold_all(&self, to: Destination, report: &mut MergeReport) -> Result<(), RestoreError> {
         let mail = self.new_mail(&self.new.state().removed_bodies()?)?;
-        let why = "the cluster lacks this account: deliver with `mailrook queue redirect`";
-        self.hold(&mail, to, why, report)?;
+        let why = match self.restore.live.account(&self.record.address) {
+            Some(_) => "a different account has this address",
+            None => "the cluster lacks this account",
+        };
+        self.hold(&mail, to, &format!("{why}: deliver with `mailrook queue redirect`"), report)?;
         match has_legal_hold(self.new)? {
             true => Err(RestoreError::Refused("its other mail is under a legal hold".to_owned())),
             false => Ok(()),

@@ -108,7 +108,10 @@ fn merge_groups(
         })?;
     }
     if let Some(at_fork) = &at_fork {
-        steps.outcome.left.extend(differences::between(at_fork, at_end)?);
+        for line in differences::between(at_fork, at_end)? {
+            let (how, what) = line.split_once(": ").unwrap_or(("changed", line.as_str()));
+            steps.outcome.left.push(format!("{what}, {how} only on the former primary"));
+        }
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::{fs, io, path::Path};
 
 use mailrook_admin_api::counted;
 use mailrook_cluster::replace_file;
-use mailrook_recovery::MergeOutcome;
+use mailrook_recovery::{MergeOutcome, REVOKED};
 use mailrook_types::ShardId;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -41,6 +41,7 @@ impl Steps<'_> {
         let queued = format!("{queued}, now held because the node may have sent it");
         let passwords = report.needs_password.iter().map(|of| format!("the new password of {of}"));
         let lines = (report.problems.into_iter().chain(passwords).chain(report.notes))
+            .chain(report.revoked.iter().map(|what| format!("{REVOKED}{what}")))
             .chain(report.not_copied)
             .chain((report.queued > 0).then_some(queued));
         self.outcome.left.extend(lines.map(|line| line.trim_end_matches('.').to_owned()));
