@@ -11,7 +11,7 @@ use mailrook_types::{FlagUpdate, Flags, SystemFlags};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::rig::*;
-use crate::{AccountSync, SyncError, SyncReport};
+use crate::{AccountSync, RETAINED, SyncError, SyncReport};
 
 const FOLDERS: [&str; 5] = ["INBOX", "A", "A/a", "B", "B/a"];
 
@@ -108,7 +108,13 @@ impl World {
                 self.deliver_there().await;
             }
         }
-        let (here, there) = (self.rig.here().await, self.rig.there().await);
+        // Mail that leaves a folder before any pass has completed it is retained for good, so a
+        // rollback returns it. The ledger does not have it.
+        let (here, mut retained) = (self.rig.here().await, self.rig.retained().await);
+        let (returned, there): (Snapshot, Snapshot) =
+            self.rig.there().await.into_iter().partition(|(name, _)| name.starts_with(RETAINED));
+        retained.retain(|name, _| returned.contains_key(name));
+        assert_eq!(contents(&returned), contents(&retained));
         assert_eq!(bodies(&there), Vec::from_iter(self.ledger.clone()));
         assert_eq!(contents(&there), contents(&here));
         assert!(there.keys().all(|name| !name.starts_with("Mailrook")), "{there:?}");
@@ -143,7 +149,7 @@ impl World {
     async fn deliver_there(&mut self) {
         let mut client = self.rig.old_client().await;
         let names = self.rig.there().await.into_keys();
-        let names: Vec<_> = names.filter(|name| !name.starts_with("Mailrook")).collect();
+        let names: Vec<_> = names.filter(|name| !name.starts_with("Mailrook") && !name.starts_with(RETAINED)).collect();
         for _ in 0..2 {
             self.last += 1;
             append(&mut client, names.iter().choose(&mut self.rng).unwrap(), [self.last]).await;

@@ -251,6 +251,23 @@ async fn mail_from_before_the_migration_is_never_purged() {
 }
 
 #[tokio::test]
+async fn straggler_in_a_returned_retention_folder_is_fetched_and_never_purged() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    let mut rig = rig(&server).await;
+    rig.append_here("INBOX", 2).await.unwrap();
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    complete(worker.sync_back().await);
+    assert_holds(&rig.there().await, &[("INBOX", &[1]), (RETAINED_INBOX, &[2])]);
+
+    add(&server, &[RETAINED_INBOX], 3);
+    complete(worker.fetch_stragglers().await);
+    purge_retained(&rig.stores, rig.account).await.unwrap();
+    assert_holds(&rig.retained().await, &[(RETAINED_INBOX, &[2, 3])]);
+}
+
+#[tokio::test]
 async fn loss_after_an_aborted_rollback_stops_the_next_one() {
     let server = MockServer::microsoft365().await;
     for n in 0..21 {
