@@ -149,7 +149,9 @@ impl World {
     async fn deliver_there(&mut self) {
         let mut client = self.rig.old_client().await;
         let names = self.rig.there().await.into_keys();
-        let names: Vec<_> = names.filter(|name| !name.starts_with("Mailrook") && !name.starts_with(RETAINED)).collect();
+        let names: Vec<_> = names
+            .filter(|name| !name.starts_with("Mailrook") && !name.starts_with(RETAINED))
+            .collect();
         for _ in 0..2 {
             self.last += 1;
             append(&mut client, names.iter().choose(&mut self.rng).unwrap(), [self.last]).await;
