@@ -182,7 +182,8 @@ fn old_primary_is_merged_after_the_mode_has_ended_and_holds_what_has_no_place() 
     set_quota(&site, 100);
     site.run("queue release --reason restore --yes");
     wait_until(TIMEOUT, "an empty queue", || site.queued().is_empty()).unwrap();
-    assert!(messages(site.node().port("imap"), NEW_USER, PASSWORD).contains("MESSAGES 1"));
+    let password = format!("\"{PASSWORD}\"");
+    assert!(messages(site.node().port("imap"), NEW_USER, &password).contains("MESSAGES 1"));
     site.check_mail();
 }
 
