@@ -109,6 +109,17 @@ pub(super) fn prepare(context: &Context) -> Result<Config, CliError> {
     Ok(config)
 }
 
+/// Like [`prepare_data_dir`]. If only the service manager names the server's user, switches to the
+/// owner of the data that is there.
+pub(super) fn enter_data_dir(config: &Config) -> Result<(), CliError> {
+    let has_data = config.data_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+    if config.user.is_some() || !has_data {
+        return prepare_data_dir(config);
+    }
+    let owner = UnixIdentity::owner(&config.data_dir).filter(|_| privileges::is_root());
+    owner.map_or(Ok(()), |owner| owner.assume().map_err(CliError::Refused))
+}
+
 /// Creates the data directory for the server's user, and switches to that user.
 pub(super) fn prepare_data_dir(config: &Config) -> Result<(), CliError> {
     let identity = UnixIdentity::find(config.user.as_deref()).map_err(CliError::Refused)?;

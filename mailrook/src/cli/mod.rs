@@ -212,7 +212,7 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, CliError> {
             mailrook_restore::run_restore(command, &context, cluster::prepare_data_dir)
         }
         Command::Recover(arguments) => {
-            mailrook_restore::run_recover(&arguments, &context, cluster::prepare_data_dir)
+            mailrook_restore::run_recover(&arguments, &context, cluster::enter_data_dir)
         }
         Command::Import(arguments) => mailrook_migrate_files::run_import(&arguments, &context),
         Command::Export(arguments) => mailrook_migrate_files::run_export(&arguments, &context),
