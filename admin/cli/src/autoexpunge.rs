@@ -146,7 +146,7 @@ fn confirm_deletion(arguments: &SetArguments, context: &Context) -> Result<(), C
         Some(_) => preview_text(preview(arguments, context)?) + " ",
     };
     confirm(&format!(
-        "{amount}For {}, delete mail that has been {}, starting now?",
+        "{amount}For {}, permanently delete mail that has been {}, starting now?",
         owner(arguments.scope.domain.as_ref(), arguments.scope.account.as_ref()),
         effects.join(", or ")
     ))
