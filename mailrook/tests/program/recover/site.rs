@@ -144,7 +144,8 @@ impl Site {
             let mut found = Vec::from_iter(self.read_inbox(user).into_values());
             found.sort();
             assert!(found.windows(2).all(|pair| pair[0] != pair[1]), "{user}: {found:?}");
-            found.retain(|text| !text.starts_with("doomed"));
+            let is_quota_warning = |text: &str| text.starts_with("Your mailbox");
+            found.retain(|text| !text.starts_with("doomed") && !is_quota_warning(text));
             let own = self.mail.iter().filter(|(owner, _)| *owner == user);
             assert_eq!(found, Vec::from_iter(own.map(|(_, text)| text.clone())), "{user}");
         }
