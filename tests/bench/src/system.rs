@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use mailrook_tests::client::{Imap, tls_config};
 use mailrook_tests::cluster::Control;
-use mailrook_tests::harness::{Account, Node, NodeOptions, Ports, ProcessTree, free_ports};
+use mailrook_tests::harness::{
+    Account, CpuCgroups, Node, NodeOptions, Ports, ProcessTree, free_ports,
+};
 use mailrook_tests::peer::{Peer, PeerOptions, certificates};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -98,6 +100,8 @@ pub struct System {
     /// IMAP port by account index; empty for the first node's plaintext port.
     imap_ports: Vec<u16>,
     tls: Option<Arc<ClientConfig>>,
+    /// Declared after `server`, because only empty cgroups can be removed.
+    cgroups: Option<CpuCgroups>,
 }
 
 impl System {
@@ -158,7 +162,15 @@ impl System {
             Server::Peer(peer) => peer.accounts().into_iter().take(accounts).collect(),
             Server::Mailrook(node) => node.info().accounts.clone(),
         };
-        Ok(Self { kind, is_baseline, server, accounts, imap_ports: Vec::new(), tls: None })
+        Ok(Self {
+            kind,
+            is_baseline,
+            server,
+            accounts,
+            imap_ports: Vec::new(),
+            tls: None,
+            cgroups: None,
+        })
     }
 
     /// Wraps a Mailrook that is running. Clients connect to its first node.
@@ -170,6 +182,7 @@ impl System {
             server: Server::Mailrook(Box::new(node)),
             imap_ports: Vec::new(),
             tls: None,
+            cgroups: None,
         }
     }
 
@@ -318,6 +331,19 @@ impl System {
             Server::Peer(peer) => peer.processes(),
             Server::Mailrook(node) => node.processes(),
         }
+    }
+
+    /// Limits each node, or all processes of the peer together, to a percentage of a core. The
+    /// limit lasts until a restart.
+    pub(super) fn limit_cpu(&mut self, percent: u32) -> io::Result<()> {
+        let servers = match &self.server {
+            Server::Peer(peer) => vec![peer.processes()],
+            Server::Mailrook(node) => {
+                node.info().nodes.iter().map(|node| ProcessTree::new(vec![node.pid])).collect()
+            }
+        };
+        let cgroups = self.cgroups.insert(CpuCgroups::new(servers.len(), percent)?);
+        servers.iter().enumerate().try_for_each(|(index, server)| cgroups.adopt(index, server))
     }
 
     /// Stops the server gracefully if it runs, and starts it again on the same data.

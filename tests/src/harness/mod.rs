@@ -7,7 +7,7 @@ mod proc;
 mod shared;
 
 pub use binary::mailrook_bin;
-pub use cgroup::MemoryCgroups;
+pub use cgroup::{CpuCgroups, MemoryCgroups};
 pub use mailrook_test_wait::wait_until;
 pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports};
 pub use proc::{

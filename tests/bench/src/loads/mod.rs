@@ -7,6 +7,7 @@ mod delivery;
 mod disk;
 mod filtered;
 mod first_sync;
+mod half_core;
 mod headers;
 mod idle;
 mod listing;
@@ -123,6 +124,16 @@ pub const ALL: &[Load] = &[
         run: delivery::smtp_4k_three,
     },
     Load {
+        name: "smtp-4k-half",
+        what: "the same, while each node and the peer has half a core",
+        peers: &[Kind::Mdbox],
+        own: Kind::MailrookCluster,
+        accounts: ACCOUNTS,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: half_core::smtp_4k,
+    },
+    Load {
         name: "smtp-64k",
         what: "SMTP in until the last message can be read over IMAP, 64 KiB",
         peers: FORMATS,
@@ -231,6 +242,16 @@ pub const ALL: &[Load] = &[
         fresh: Fresh::EachRound,
         prepare: nothing,
         run: mixed::reading_three,
+    },
+    Load {
+        name: "reading-half",
+        what: "the same, while each node and the peer has half a core",
+        peers: FASTEST,
+        own: Kind::MailrookCluster,
+        accounts: 3 * mixed::MAILBOXES,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: half_core::reading,
     },
     Load {
         name: "p99",
