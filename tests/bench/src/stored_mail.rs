@@ -79,10 +79,20 @@ pub(crate) fn written_bytes(cluster: &Cluster) -> io::Result<u64> {
     cluster.numbers().into_iter().map(of_node).sum()
 }
 
+/// Turns the retention of deleted mail off, unless the release under test has none.
+pub(crate) fn keep_no_deleted_mail(cluster: &Cluster) -> io::Result<()> {
+    let member = cluster.member(0);
+    let help = member.output(&["autoexpunge", "set", "--help"], "")?;
+    if String::from_utf8_lossy(&help.stdout).contains("--keep-deleted") {
+        member.ask(&["autoexpunge", "set", "--keep-deleted", "none", "--yes"], "")?;
+    }
+    Ok(())
+}
+
 /// Deletes every tenth message, so that every blob file has garbage.
 pub(crate) fn delete_a_tenth(cluster: &Cluster) -> io::Result<()> {
     // Kept mail is no garbage.
-    cluster.member(0).ask(&["autoexpunge", "set", "--keep-deleted", "none", "--yes"], "")?;
+    keep_no_deleted_mail(cluster)?;
     for account in 0..cluster.accounts().len() {
         let mut imap = cluster.imap(0, account)?;
         let messages = imap.ok("SELECT INBOX")?.exists().unwrap_or(0);

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -214,7 +214,7 @@ impl Member {
         self.control.load(&mut command);
         command.arg("serve");
         // The tests expect the defaults, not the values that a new site stores.
-        if mailrook_bin().is_ok_and(|this| this == self.program) {
+        if mailrook_bin().is_ok_and(|this| this == self.program) && *HAS_NEW_SITE_VALUES {
             command.env("MAILROOK__IMAP__SEARCH_VISIBLE_TEXT", "false");
             if !fs::read_to_string(&self.config)?.contains("trusted = ") {
                 command.env("MAILROOK__FILTER__TRUSTED", "127.0.0.0/8,::1/128");
@@ -369,3 +369,11 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
 
 /// Free space that a node keeps: small, so that a small disk can be filled up to it.
 pub const DISK_RESERVE_MEBIBYTES: u64 = 64;
+
+/// False if `MAILROOK_BIN` is 0.4.0 or older, which refuses to start with an unknown setting.
+static HAS_NEW_SITE_VALUES: LazyLock<bool> = LazyLock::new(|| {
+    let print_example =
+        |program: PathBuf| Command::new(program).args(["config", "example"]).output();
+    let example = mailrook_bin().and_then(print_example);
+    example.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("search_visible_text"))
+});

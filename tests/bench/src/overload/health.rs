@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use mailrook_tests::client::{Conn, wire_error};
-use mailrook_tests::cluster::{Cluster, Member, PORTS};
+use mailrook_tests::cluster::{Cluster, Member, PORTS, Space};
 use mailrook_tests::overload::{Check, Tally, watch};
 use serde_json::Value;
 
@@ -90,7 +90,12 @@ fn sum_of_terms(members: &[&Member]) -> io::Result<u64> {
 
 /// Fetches a page. Unlike `http_get`, this waits long enough to measure a stall.
 pub(crate) fn get(member: &Member, path: &str) -> io::Result<String> {
-    let mut conn = member.space().within(|| Conn::connect(PORTS.http))??;
+    get_within(member.space(), path)
+}
+
+/// Like [`get`], for the node in these namespaces.
+pub(crate) fn get_within(space: &Space, path: &str) -> io::Result<String> {
+    let mut conn = space.within(|| Conn::connect(PORTS.http))??;
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     conn.send(request.as_bytes())?;
     let response = String::from_utf8_lossy(&conn.read_to_end()?).into_owned();

@@ -12,7 +12,7 @@ use super::ensure;
 use super::run::{POLL_INTERVAL, Run};
 use crate::catch_up::{applied_indexes, has_applied};
 use crate::overload::health;
-use crate::stored_mail::written_bytes;
+use crate::stored_mail::{keep_no_deleted_mail, written_bytes};
 
 /// Retries of a command that a scheduled job can block. Their pauses add up to four minutes.
 const RETRIES_MAX: u32 = 7;
@@ -72,7 +72,7 @@ pub(super) fn begin(run: &Run, cluster: &Cluster) -> io::Result<Problems> {
     let limit = format!("mailrook_memory_limit_bytes {}", run.options.limit_bytes);
     ensure(metrics.contains(&limit), format!("the metrics lack `{limit}`"))?;
     // A run is shorter than the time for which mail is kept, so its disks would only grow.
-    ask(run, cluster.member(0), &["autoexpunge", "set", "--keep-deleted", "none", "--yes"])?;
+    keep_no_deleted_mail(cluster)?;
     let known = problems(cluster)?;
     for problem in known.values() {
         run.recorder.report(format!("problem of the empty cluster: {problem}"));

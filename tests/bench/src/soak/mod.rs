@@ -156,6 +156,7 @@ fn serve(run: &Run, cluster: &mut Cluster, users: &mut [User<'_>]) {
     for (metric, slack) in verdict::LEVEL_METRICS {
         verdicts.push(verdict::level(&record, metric, slack, &(start..end)));
     }
+    verdicts.push(Ok(verdict::key_figures(&record, &(start..end))));
     drop(record);
     for verdict in verdicts {
         run.check(verdict.map(|text| run.recorder.report(text)));

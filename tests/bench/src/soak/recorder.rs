@@ -15,10 +15,11 @@ pub(super) const MEMORY: &str = "anonymous memory (MiB)";
 pub(super) const FILES: &str = "open files";
 pub(super) const DISK: &str = "disk (MB)";
 pub(super) const CPU: &str = "CPU (cores)";
+pub(super) const JOB_CPU: &str = "background CPU per node (cores)";
 /// Failures in the report. The event log has all.
 const FAILURES_SHOWN_MAX: usize = 50;
 
-/// Pairs of seconds and value, by node or operation.
+/// Pairs of seconds and value, by node, operation or background job.
 pub(super) type Series = BTreeMap<String, Vec<(f64, f64)>>;
 
 #[derive(Default)]
@@ -104,7 +105,7 @@ impl Recorder {
         let series = record.samples.entry(metric).or_default();
         series.entry(name.to_owned()).or_default().push((seconds, value));
         drop(record);
-        let line = format!("{seconds:.1},{metric},{name},{value:.2}\n");
+        let line = format!("{seconds:.1},{metric},{name},{value:.3}\n");
         (&self.csv).write_all(line.as_bytes())
     }
 

@@ -6,12 +6,18 @@ use std::{fs, io};
 
 use mailrook_tests::harness::{ProcessTree, ResidentMemory};
 
-use super::recorder::{CPU, DISK, FILES, LATENCY_MAX, LATENCY_MEDIAN, MEMORY};
+use super::recorder::{CPU, DISK, FILES, JOB_CPU, LATENCY_MAX, LATENCY_MEDIAN, MEMORY};
 use super::run::{LiveNode, Run};
+use crate::overload::health;
 use crate::sample::median;
 use crate::storage::allocated_bytes;
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Start of a job's line on the metrics page. Releases up to 0.4.0 have none.
+const JOB_CPU_PREFIX: &str = "mailrook_background_cpu_seconds_total{kind=\"";
+
+/// CPU seconds by kind of background job.
+type JobSeconds = BTreeMap<String, f64>;
 
 #[derive(Default)]
 pub(super) struct Sampler {
@@ -19,6 +25,8 @@ pub(super) struct Sampler {
     covered: BTreeMap<&'static str, usize>,
     /// Last reading of each process's CPU time.
     cpu_ms: BTreeMap<u32, (Instant, u64)>,
+    /// Last reading of each process's background jobs.
+    job_seconds: BTreeMap<u32, (Instant, JobSeconds)>,
 }
 
 impl Sampler {
@@ -35,7 +43,28 @@ impl Sampler {
             run.recorder.sample(LATENCY_MEDIAN, name, middle)?;
             run.recorder.sample(LATENCY_MAX, name, longest)?;
         }
-        run.nodes().iter().try_for_each(|node| self.sample_node(run, node))
+        run.nodes().iter().try_for_each(|node| self.sample_node(run, node))?;
+        self.sample_jobs(run)
+    }
+
+    /// Samples each job's mean over the nodes that answer.
+    fn sample_jobs(&mut self, run: &Run) -> io::Result<()> {
+        let (mut cores, mut nodes) = (BTreeMap::<String, f64>::new(), 0_u32);
+        for node in run.nodes() {
+            let Ok(page) = health::get_within(&node.space, "/metrics") else { continue };
+            let jobs = parse_job_seconds(&page);
+            let previous = self.job_seconds.insert(node.pid, (Instant::now(), jobs.clone()));
+            let Some((at, before)) = previous else { continue };
+            nodes += 1;
+            for (job, seconds) in jobs {
+                let used = seconds - before.get(&job).copied().unwrap_or(0.0);
+                *cores.entry(job).or_default() += used / at.elapsed().as_secs_f64();
+            }
+        }
+        for (job, sum) in cores {
+            run.recorder.sample(JOB_CPU, &job, sum / f64::from(nodes))?;
+        }
+        Ok(())
     }
 
     fn sample_node(&mut self, run: &Run, node: &LiveNode) -> io::Result<()> {
@@ -55,5 +84,25 @@ impl Sampler {
         sample(MEMORY, memory.anonymous_kib as f64 / 1024.0)?;
         sample(FILES, files? as f64)?;
         sample(DISK, disk? as f64 / 1e6)
+    }
+}
+
+fn parse_job_seconds(page: &str) -> JobSeconds {
+    let parse_line = |line: &str| {
+        let (job, seconds) = line.strip_prefix(JOB_CPU_PREFIX)?.split_once("\"} ")?;
+        Some((job.to_owned(), seconds.parse::<f64>().ok()?))
+    };
+    page.lines().filter_map(parse_line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_seconds_are_read_from_the_counter_and_empty_without_it() {
+        let page = "mailrook_ready 1\nmailrook_background_cpu_seconds_total{kind=\"scrub\"} 1.5\n";
+        assert_eq!(parse_job_seconds(page), JobSeconds::from([("scrub".to_owned(), 1.5)]));
+        assert!(parse_job_seconds("mailrook_ready 1\n").is_empty());
     }
 }

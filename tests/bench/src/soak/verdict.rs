@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::ensure;
 use super::options::Options;
-use super::recorder::{CPU, DISK, FILES, MEMORY, Record};
+use super::recorder::{CPU, DISK, FILES, JOB_CPU, MEMORY, Record, Series};
 use crate::sample::median;
 
 /// The node that is never restarted.
@@ -73,6 +73,34 @@ pub(super) fn service(
     Ok(text)
 }
 
+/// Figures by which builds are compared, over the users' `period`.
+pub(super) fn key_figures(record: &Record, period: &Range<f64>) -> String {
+    let no_series = Series::new();
+    let series = |metric: &str| record.samples.get(metric).unwrap_or(&no_series);
+    let inside = |points: &[(f64, f64)]| -> Vec<f64> {
+        points.iter().filter(|point| period.contains(&point.0)).map(|point| point.1).collect()
+    };
+    let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
+    let cpu: Vec<f64> = series(CPU).values().flat_map(|points| inside(points)).collect();
+    let mut latencies: Vec<f64> = record.latencies.values().flatten().copied().collect();
+    latencies.sort_by(f64::total_cmp);
+    let p99 = latencies.get(latencies.len() * 99 / 100).copied().unwrap_or(f64::NAN);
+    let erasures = record.events.iter().filter(|event| event.name == "erase");
+    let erasures: Vec<f64> = erasures.map(|event| event.end - event.start).collect();
+    let mut text = format!(
+        "under load, a node's CPU is {:.3} cores in the median and {:.3} in the mean; \
+         users' p99 is {p99:.1} ms; erasures took {erasures:.0?} s",
+        median(&cpu).0,
+        mean(&cpu)
+    );
+    for (job, points) in series(JOB_CPU) {
+        let cores = inside(points);
+        let (middle, average) = (median(&cores).0, mean(&cores));
+        let _ = write!(text, "\n  {job}: median {middle:.4}, mean {average:.4} cores per node");
+    }
+    text
+}
+
 /// Table of latencies and resources over the whole run.
 pub(super) fn summary(record: &Record) -> String {
     let mut table =
@@ -86,7 +114,7 @@ pub(super) fn summary(record: &Record) -> String {
     for (name, latencies) in &record.latencies {
         row(format!("{name} (ms)"), latencies.clone());
     }
-    for metric in [MEMORY, FILES, DISK, CPU] {
+    for metric in [MEMORY, FILES, DISK, CPU, JOB_CPU] {
         for (node, points) in record.samples.get(metric).into_iter().flatten() {
             row(format!("{node}, {metric}"), points.iter().map(|point| point.1).collect());
         }
