@@ -92,7 +92,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Minimum number of worker threads. A Raft group that applies a large batch occupies one thread,
 /// and the other groups must keep running.
-const WORKERS_MIN: usize = 4;
+const WORKERS_MIN: usize = 2;
 
 /// Creates a runtime with one thread per core, shared by sessions and Raft groups.
 pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
