@@ -157,6 +157,7 @@ features! {
     KeptMail = 16, "keeping deleted mail, and legal holds";
     Standby = 16, "a standby node";
     TrashHabits = 16, "following clients' habits with the trash";
+    NoOpChecks = 16, "answering a follower's write without a log entry";
 }
 
 impl Feature {

@@ -6,6 +6,7 @@ mod chunk_salvage;
 mod covered_reads;
 mod follower_query;
 mod local_reads;
+mod no_op;
 mod readback;
 mod upload_limit;
 pub(crate) mod word_lookup;

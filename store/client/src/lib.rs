@@ -29,7 +29,6 @@ mod mail_queue;
 mod maildrop;
 mod mailstore;
 mod move_wait;
-mod no_op;
 mod operation_sequences;
 mod read_offload;
 mod remote_changes;

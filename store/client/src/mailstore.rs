@@ -45,7 +45,7 @@ impl StoreClient {
             Ok(change) => change,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        if let Some(reply) = self.reply_if_no_op(sequence, account, &change).await {
+        if let Some(reply) = self.reply_if_no_op(sequence, account, &change, readback).await {
             return Ok(Ok(reply));
         }
         let outcome = self.attempt_change(sequence, account, &change, readback).await?;

@@ -76,6 +76,9 @@ impl StoreClient {
             StoreRequestKind::FollowerQuery => {
                 self.inner.groups.serve_follower_query(&group, from, &body).await
             }
+            StoreRequestKind::NoOpCheck => {
+                self.inner.groups.serve_no_op_check(&group, from, &body).await
+            }
             StoreRequestKind::WordLookup => Box::pin(self.serve_word_lookup(shard, &body)).await,
             StoreRequestKind::InspectChunk => {
                 self.inner.groups.serve_inspection(&group, &body).await

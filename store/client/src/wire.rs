@@ -55,10 +55,12 @@ pub(crate) enum StoreRequestKind {
     FollowerQuery,
     /// Request to the word index of this very replica. Since feature level 15.
     WordLookup,
+    /// Operation that a follower expects to change nothing. Since feature level 16.
+    NoOpCheck,
 }
 
 impl StoreRequestKind {
-    const ALL: [StoreRequestKind; 10] = [
+    const ALL: [StoreRequestKind; 11] = [
         StoreRequestKind::Propose,
         StoreRequestKind::Query,
         StoreRequestKind::Time,
@@ -69,6 +71,7 @@ impl StoreRequestKind {
         StoreRequestKind::ProposeAndRead,
         StoreRequestKind::FollowerQuery,
         StoreRequestKind::WordLookup,
+        StoreRequestKind::NoOpCheck,
     ];
 }
 

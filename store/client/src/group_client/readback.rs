@@ -15,7 +15,7 @@ use mailrook_store_api::{Readback, StoreError};
 use mailrook_types::{Feature, ShardId};
 use tokio::time::timeout;
 
-use super::{AttemptError, CallEffect, GroupClient, internal};
+use super::{AttemptError, CallEffect, GroupClient, covered_reads::failure, internal};
 use crate::{
     StoreClient,
     group_routes::CallTarget,
@@ -63,10 +63,9 @@ impl GroupClient {
         group: &Arc<dyn ConsensusGroup>,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let (command, queries) = decode::<ReadbackRequest>(body).map_err(undecodable)?;
+        let (command, queries) = decode::<ReadbackRequest>(body).map_err(failure)?;
         let reply = group.propose(command.into()).await?.to_vec();
-        let answers = timeout(READ_TIMEOUT, self.read_back(group, &queries)).await;
-        let mut reply: ReadbackReply = (reply, answers.ok().flatten().unwrap_or_default());
+        let mut reply: ReadbackReply = (reply, self.read_back(group, &queries).await);
         let encoded = encode(&reply);
         if encoded.len() <= ANSWER_BYTES_MAX {
             return Ok(encoded.into());
@@ -75,17 +74,21 @@ impl GroupClient {
         Ok(encode(&reply).into())
     }
 
-    async fn read_back(
+    /// Answers all queries, or none if one fails or they are slow.
+    pub(super) async fn read_back(
         &self,
         group: &Arc<dyn ConsensusGroup>,
         queries: &[ShardQuery],
-    ) -> Option<Vec<ShardAnswer>> {
-        let mut answers = Vec::new();
-        for query in queries {
-            let answer = self.reads.query(group, query, is_long_query(query), execute_query);
-            answers.push(answer.await.ok()?.ok()?);
-        }
-        Some(answers)
+    ) -> Vec<ShardAnswer> {
+        let read = async {
+            let mut answers = Vec::new();
+            for query in queries {
+                let answer = self.reads.query(group, query, is_long_query(query), execute_query);
+                answers.push(answer.await.ok()?.ok()?);
+            }
+            Some(answers)
+        };
+        timeout(READ_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
     }
 
     async fn propose_and_read(
@@ -103,16 +106,12 @@ impl GroupClient {
                     let kind = StoreRequestKind::ProposeAndRead;
                     let request = wire::encode_request(shard, kind, &encode(request));
                     decode::<ReadbackReply>(&self.call(node, request).await?)
-                        .map_err(|error| AttemptError::Group(undecodable(error)))
+                        .map_err(|error| AttemptError::Group(failure(error)))
                 }
             }
         };
         self.retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt).await
     }
-}
-
-fn undecodable(error: impl ToString) -> GroupFailure {
-    GroupFailure::Internal(error.to_string())
 }
 
 #[cfg(test)]

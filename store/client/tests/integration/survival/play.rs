@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use mailrook_store_api::Mailstore;
+use mailrook_types::Feature;
+
 use crate::survival::{
     actions::{Action, Command},
     cluster::Cluster,
@@ -54,6 +57,10 @@ pub async fn play(
 ) -> Result<RunResult, Failure> {
     let cluster = Cluster::new(Chance::of(seed, 2));
     let front = FrontEnd::new(Arc::clone(&cluster), Chance::of(seed, 3).percent(50)).await;
+    if Chance::of(seed, 4).percent(50) {
+        crate::client::rig::raise_level(&front.store, Feature::NoOpChecks.level()).await;
+        assert!(front.store.has_feature(Feature::NoOpChecks).await.unwrap());
+    }
     for number in 0..4 {
         let text = format!("Subject: {number}\r\n\r\nbody {number}\r\n");
         front.deliver(&text).await;

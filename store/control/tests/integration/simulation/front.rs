@@ -4,15 +4,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mailrook_call_context::SharedBarrier;
 use mailrook_cluster::ConsensusGroup;
-use mailrook_mailbox::{MailboxRef, shard_query};
+use mailrook_mailbox::{AccountOperation, CommandRefusal, MailboxRef, shard_query};
 use mailrook_meta::{MetaCommand, MetaReply, NewAccount, NodeDescription};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, OperationTracker, PreparedMessage, StoreError,
 };
 use mailrook_store_client::{StoreClient, StoreClientDependencies, StoreClientOptions};
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxId, MailboxName, NodeId, ShardId, Timestamp, Uid,
-    UidSet,
+    AccountId, Address, Domain, Flags, MailboxId, MailboxName, NodeId, ShardId, StoreClientId,
+    Timestamp, Uid, UidSet,
 };
 use parking_lot::Mutex;
 
@@ -150,9 +150,13 @@ impl Load {
         let Some(account) = self.chance.pick(&self.accounts).copied() else {
             return;
         };
-        let arrived = Some(self.ledger.lock().moment());
+        let moment = self.ledger.lock().moment();
+        let arrived = Some(moment);
         let commands = SharedBarrier::scope(async move {
             let mut inboxes = BTreeMap::new();
+            if moment.is_multiple_of(3) {
+                self.expunge_nothing(account, moment).await;
+            }
             for _ in 0..4 {
                 // The ledger records the outcome.
                 let _ = match self.chance.percent(self.append_percent) {
@@ -163,6 +167,14 @@ impl Load {
             }
         });
         let _elapsed = tokio::time::timeout(DEADLINE, commands).await;
+    }
+
+    /// Expunges the inbox, in which no message is deleted. The leader's check covers later reads.
+    async fn expunge_nothing(&self, account: AccountId, sequence: u64) {
+        let mut sequence = OperationTracker::new(StoreClientId(u64::MAX), sequence);
+        let expunge = AccountOperation::Expunge { mailbox: MailboxId(1), uids: None };
+        let reply = self.client.execute_operation(&mut sequence, account, expunge).await;
+        assert!(!matches!(reply, Ok(Err(CommandRefusal::NoSuchMailbox))));
     }
 
     /// Appends a message, and records it in the ledger.

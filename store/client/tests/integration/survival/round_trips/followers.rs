@@ -49,6 +49,32 @@ async fn follower_takes_one_round_trip_to_read_and_two_to_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn write_without_effect_takes_one_round_trip_from_its_feature_level() {
+    for (level, expected) in [(Feature::NoOpChecks.level(), 1), (LEVEL, 2)] {
+        let (front, mut imap) = session_at_level(level).await;
+        assert_eq!(imap.command("STORE 1 +FLAGS (\\Flagged)").await.1, 2);
+        let (output, round_trips) = imap.command("STORE 1 +FLAGS (\\Flagged)").await;
+        assert!(output.contains("* 1 FETCH (FLAGS (\\Flagged"), "{output}");
+        assert_eq!(round_trips, expected, "level {level}");
+        front.cluster.end();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_takes_effect_although_a_lagging_follower_expects_none() {
+    let (front, mut imap) = session_at_level(Feature::NoOpChecks.level()).await;
+    let mut other = Client::imap(&front).await;
+    front.cluster.freeze_replicas(FRONT);
+    front.cluster.withhold_notifications();
+    other.command("STORE 1:2 +FLAGS (\\Deleted)").await;
+    imap.command("STORE 1 -FLAGS (\\Deleted)").await;
+    imap.command("EXPUNGE").await;
+    let (output, _) = other.command("UID SEARCH UID 1:3").await;
+    assert!(output.contains("* SEARCH 1 3\r"), "{output}");
+    front.cluster.end();
+}
+
+#[tokio::test(start_paused = true)]
 async fn list_reads_mailboxes_and_shares_in_one_round_trip() {
     let front = FrontEnd::with_sharing(Cluster::new(Chance::of(1, 2))).await;
     crate::client::rig::raise_level(&front.store, LEVEL).await;
