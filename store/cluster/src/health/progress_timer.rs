@@ -31,6 +31,7 @@ struct Operations {
     /// Duration of the operation that finished last. It counts until the next one finishes or makes
     /// progress, so that the latency of a busy, slow disk does not drop with each new operation.
     last_duration: Duration,
+    total: Duration,
 }
 
 struct Operation {
@@ -65,6 +66,11 @@ impl ProgressTimer {
     pub(crate) fn slowest_finished_ms(&self) -> Option<u32> {
         let slowest = self.0.lock().recent[0];
         (!slowest.is_zero()).then(|| millis(slowest))
+    }
+
+    /// Returns the total duration of the finished operations.
+    pub(crate) fn total(&self) -> Duration {
+        self.0.lock().total
     }
 
     /// Returns the current latency, and begins the next sample interval.
@@ -138,6 +144,7 @@ impl Drop for InFlight {
             operations.recent[0] = operations.recent[0].max(duration);
             operations.last_finished = Some(now);
             operations.last_duration = duration;
+            operations.total += duration;
         }
     }
 }
@@ -176,6 +183,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(5)).await;
         drop(first);
         let _second = timer.start();
+        assert_eq!(timer.total(), Duration::from_secs(5));
         for _ in 0..20 {
             assert_eq!(next_sample(&timer).await, 5000);
         }

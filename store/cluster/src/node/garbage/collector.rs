@@ -81,6 +81,13 @@ struct ForcedErasure {
     failures: ErasureFailures,
 }
 
+/// Time and the Raft log's counters at the start of a step.
+struct StepStart {
+    at: Instant,
+    appends: u64,
+    write_time: Duration,
+}
+
 /// Outcome of one replica's step in a pass.
 enum Step {
     /// No garbage collection work is due.
@@ -119,7 +126,7 @@ impl<'a> GarbageCollector<'a> {
         let (mut is_busy, mut is_erasing, mut awaiting_log) = (false, false, Vec::new());
         for group in &groups {
             group.state().remove_replaced();
-            let started = (Instant::now(), self.inner.log.appends());
+            let started = self.step_start();
             let step = self.step(group);
             self.record(group, &step);
             let written = match step {
@@ -142,21 +149,37 @@ impl<'a> GarbageCollector<'a> {
         }
         // A single log rewrite covers all replicas, so wait for any that are about to need it.
         if !is_erasing && !awaiting_log.is_empty() {
-            let started = (Instant::now(), self.inner.log.appends());
+            let started = self.step_start();
             self.rewrite_log(&awaiting_log);
             return wait(stop, self.pause(started, 0)) && is_busy;
         }
         is_busy
     }
 
-    /// Returns the pause after a step, given the time and the log append count at its start.
-    fn pause(&self, (started, appends): (Instant, u64), written_bytes: u64) -> Duration {
-        let inner = self.inner;
+    fn step_start(&self) -> StepStart {
+        let log = &self.inner.log;
+        StepStart {
+            at: Instant::now(),
+            appends: log.appends(),
+            write_time: log.fsync_timer().total(),
+        }
+    }
+
+    /// Returns the pause after a step.
+    fn pause(&self, start: StepStart, written_bytes: u64) -> Duration {
+        let (inner, end) = (self.inner, self.step_start());
         let is_urgent =
             inner.reserve.is_full() || self.replicas.values().any(|progress| progress.is_late);
-        let yields = !is_urgent && inner.log.appends() != appends;
-        let rate = inner.garbage.bytes_per_second;
-        pause(started.elapsed(), written_bytes, rate, yields)
+        let work = end.at - start.at;
+        let load =
+            duty_cycle::load(work, end.appends - start.appends, end.write_time - start.write_time);
+        let load = match (is_urgent, &self.forced) {
+            (true, _) => 0.0,
+            // An administrator is waiting, so yield little until the node nears saturation.
+            (false, Some(_)) => load * load,
+            (false, None) => load,
+        };
+        pause(work, written_bytes, inner.garbage.bytes_per_second, load)
     }
 
     fn step(&mut self, group: &RaftGroup) -> Result<Step, CompactionError> {
@@ -470,17 +493,13 @@ fn shortage(group: &RaftGroup, rotation_lacks_space: bool) -> Option<SpaceShorta
     shortage.filter(replacement::is_worthwhile)
 }
 
-/// Returns the pause after `work` that satisfies the rate limit and, if the collector `yields` to
-/// mail traffic, the duty cycle.
+/// Returns the pause after `work` that satisfies the rate limit, and the duty cycle in proportion
+/// to `load`.
 ///
 /// A `BytePacer` would carry debt or credit between steps; this pause depends on one step only.
-fn pause(work: Duration, written_bytes: u64, bytes_per_second: u64, yields: bool) -> Duration {
+fn pause(work: Duration, written_bytes: u64, bytes_per_second: u64, load: f64) -> Duration {
     let at_rate = Duration::from_secs_f64(written_bytes as f64 / bytes_per_second as f64);
-    let for_rate = at_rate.saturating_sub(work);
-    match yields {
-        true => for_rate.max(duty_cycle::pause_after(work)),
-        false => for_rate,
-    }
+    at_rate.saturating_sub(work).max(duty_cycle::pause_after(work).mul_f64(load))
 }
 
 /// True if this replica may start a step. Voters take time-based turns in node ID order, so that a
@@ -519,12 +538,12 @@ mod tests {
     }
 
     #[test]
-    fn pause_keeps_to_the_rate_and_leaves_mail_four_fifths_of_the_time() {
-        for (work_s, yields, pause_s) in
-            [(1, false, 9), (20, false, 0), (1, true, 9), (20, true, 80)]
+    fn pause_keeps_to_the_rate_and_grows_with_the_load() {
+        for (work_s, load, pause_s) in
+            [(1, 0.0, 9), (20, 0.0, 0), (1, 1.0, 9), (20, 1.0, 80), (20, 0.125, 10)]
         {
-            let pause = pause(Duration::from_secs(work_s), 1_000, 100, yields);
-            assert_eq!(pause.as_secs(), pause_s, "{work_s} s, yields: {yields}");
+            let pause = pause(Duration::from_secs(work_s), 1_000, 100, load);
+            assert_eq!(pause.as_secs(), pause_s, "{work_s} s, load: {load}");
         }
     }
 
