@@ -11,6 +11,7 @@
 use std::ffi::CStr;
 
 use mailrook_kv::{KeySpace, KvError};
+use mailrook_sizing::MemoryShare;
 
 use super::{
     CompactionError, GroupStateStore,
@@ -41,6 +42,13 @@ const STEPS_MAX: u64 = 64;
 
 /// Body bytes that a step relocates per byte of the body index, which each step rewrites entirely.
 const BODY_BYTES_PER_INDEX_BYTE: u64 = 4;
+
+/// Readahead per blob file in a step. Blobs lie in key order, so each file is read sequentially,
+/// but RocksDB turns the kernel's readahead off for blob files.
+const READAHEAD_BYTES: u64 = 256 << 10;
+
+/// Memory that a step with readahead holds for each of its files: the readahead and one chunk.
+const BUFFER_BYTES_PER_FILE: u64 = 2 * READAHEAD_BYTES;
 
 /// Aggregate statistics for a group's blob files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,7 +116,11 @@ impl GroupStateStore {
                 .max(index_bytes * BODY_BYTES_PER_INDEX_BYTE)
                 .max(live_bytes(&files) / STEPS_MAX);
             let step = oldest_files(due, step_bytes, room_bytes - index_bytes);
-            tables.move_blobs(cutoff(step.len(), files.len()))?;
+            // Readahead also reads deleted blobs, so a bad sector in one would fail every step.
+            let buffer_bytes =
+                if self.is_damaged() { 0 } else { MemoryShare::WriteBuffers.bytes() };
+            let (step, readahead_bytes) = fit_readahead(step, index_bytes, buffer_bytes);
+            tables.move_blobs(cutoff(step.len(), files.len()), readahead_bytes)?;
             match tables.blob_files()?.first() {
                 Some(first) if first.number == oldest.number => Err(CompactionError::Failed),
                 _ => Ok(index_bytes + live_bytes(step)),
@@ -133,12 +145,13 @@ impl RocksDbStore {
 
     /// Compacts the body index, and relocates the live blobs in the oldest `cutoff` fraction of the
     /// files.
-    fn move_blobs(&self, cutoff: f64) -> Result<(), KvError> {
+    fn move_blobs(&self, cutoff: f64, readahead_bytes: u64) -> Result<(), KvError> {
         let body = self.space(KeySpace::Body)?;
         let set = |on: &str| {
             let options = [
                 ("enable_blob_garbage_collection", on),
                 ("blob_garbage_collection_age_cutoff", &cutoff.to_string()),
+                ("blob_compaction_readahead_size", &readahead_bytes.to_string()),
             ];
             self.db.set_options_cf(&body, &options).map_err(|error| kv_error(&error))
         };
@@ -176,6 +189,16 @@ fn oldest_files(files: &[BlobFile], step_bytes: u64, room_bytes: u64) -> &[BlobF
         !has_enough && bytes <= room_bytes
     });
     &files[..taken.count()]
+}
+
+/// Caps a step at the files whose buffers fit into `buffer_bytes`, and returns it with its readahead.
+/// If it would then move less than the index that it rewrites, it stays whole, without readahead.
+fn fit_readahead(step: &[BlobFile], index_bytes: u64, buffer_bytes: u64) -> (&[BlobFile], u64) {
+    match step.get(..(buffer_bytes / BUFFER_BYTES_PER_FILE) as usize) {
+        None => (step, READAHEAD_BYTES),
+        Some(capped) if live_bytes(capped) > index_bytes => (capped, READAHEAD_BYTES),
+        Some(_) => (step, 0),
+    }
 }
 
 /// Returns the fraction at which RocksDB, rounding down, selects the oldest `taken` files, even if
@@ -243,6 +266,20 @@ mod tests {
             for files_then in [files, files + 1] {
                 assert_eq!((cutoff(taken, files) * files_then as f64) as usize, taken);
             }
+        }
+    }
+
+    #[test]
+    fn readahead_caps_a_step_unless_the_index_would_dominate() {
+        let step = [BlobFile { number: 1, live_bytes: MIB, garbage_bytes: 0 }; 100];
+        for (index_mib, buffer_mib, files, readahead) in [
+            (25, 256, 100, READAHEAD_BYTES),
+            (25, 16, 32, READAHEAD_BYTES),
+            (40, 16, 100, 0),
+            (0, 0, 100, 0),
+        ] {
+            let (fitted, bytes) = fit_readahead(&step, index_mib * MIB, buffer_mib * MIB);
+            assert_eq!((fitted.len(), bytes), (files, readahead), "{index_mib}, {buffer_mib}");
         }
     }
 
