@@ -34,6 +34,20 @@ const EMPTY_BUFFERS_BYTES: usize = 1 << 20;
 /// Number of level-0 files that is never reached. RocksDB uses it for bulk loads.
 const NO_STALL_FILES: i32 = 1 << 30;
 
+/// Memory for writes per byte of the base level, which every level-0 compaction rewrites. It should
+/// be about as large as level 0: four flushes of half that memory, of which most is bodies.
+const WRITE_BYTES_PER_BASE_LEVEL_BYTE: u64 = 4;
+
+/// RocksDB's default size of the base level.
+const BASE_LEVEL_BYTES_MAX: u64 = 256 << 20;
+
+/// Size of SST files in the first two levels; it doubles with each further one. An account's new
+/// keys follow its old ones, and a compaction can skip old keys only as whole files.
+const TABLE_FILE_BYTES: u64 = 4 << 20;
+
+/// RocksDB's default limit of one compaction, which would otherwise shrink with the files.
+const COMPACTION_INPUT_BYTES_MAX: u64 = 1600 << 20;
+
 /// Minimum size of values that are stored in blob files, so that compactions do not copy them
 /// repeatedly.
 const BLOB_BYTES_MIN: u64 = 512;
@@ -94,6 +108,7 @@ pub(crate) struct RocksDbEngine {
     /// Limit of `write_buffers`: the configured size, plus the empty buffers of all open databases.
     write_buffer_bytes: Mutex<usize>,
     write_buffers_max: i32,
+    base_level_bytes: u64,
     open_files_max: i32,
     write_bytes_per_second: Option<i64>,
     /// Lock of the data directory, which each open store holds.
@@ -140,6 +155,8 @@ impl RocksDbEngine {
             write_buffer_bytes: Mutex::new(write_buffer_bytes),
             write_buffers_max: (affordable / BYTES_PER_WRITE_BUFFER).clamp(2, WRITE_BUFFERS_MAX)
                 as i32,
+            base_level_bytes: (write_buffer_bytes as u64 / WRITE_BYTES_PER_BASE_LEVEL_BYTE)
+                .clamp(TABLE_FILE_BYTES, BASE_LEVEL_BYTES_MAX),
             open_files_max: open_files_max(groups),
             write_bytes_per_second: None,
             lock: lock.downgrade(),
@@ -235,6 +252,13 @@ impl RocksDbEngine {
                 options
             }
         };
+        // The body index is small, and each step of garbage collection rewrites all its levels.
+        if space != KeySpace::Body {
+            options.set_max_bytes_for_level_base(self.base_level_bytes);
+            options.set_target_file_size_base(TABLE_FILE_BYTES);
+            options.set_target_file_size_multiplier(2);
+            options.set_max_compaction_bytes(COMPACTION_INPUT_BYTES_MAX);
+        }
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(match space {
             // Half of the lookups in a delivery are misses: the operation sequence, the body, and
