@@ -38,6 +38,8 @@ flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstd
     -DROCKSDB_RANGESYNC_PRESENT)
 # CRC32C in hardware: every x86-64 server since 2011 has it.
 [ "$(uname -m)" = x86_64 ] && flags+=(-msse4.2 -mpclmul)
+# The flag of RocksDB's makefile. On arm64 it checks at run time that the CPU has these instructions.
+[ "$(uname -m)" = aarch64 ] && flags+=(-march=armv8-a+crc+crypto)
 
 # Cargo also accepts "default" and negative numbers.
 [[ ${CARGO_BUILD_JOBS:-} =~ ^[1-9][0-9]*$ ]] && jobs=$CARGO_BUILD_JOBS || jobs=$(nproc)
