@@ -38,9 +38,6 @@ const NO_STALL_FILES: i32 = 1 << 30;
 /// be about as large as level 0: four flushes of half that memory, of which most is bodies.
 const WRITE_BYTES_PER_BASE_LEVEL_BYTE: u64 = 4;
 
-/// RocksDB's default size of the base level.
-const BASE_LEVEL_BYTES_MAX: u64 = 256 << 20;
-
 /// Size of SST files in the first two levels; it doubles with each further one. An account's new
 /// keys follow its old ones, and a compaction can skip old keys only as whole files.
 const TABLE_FILE_BYTES: u64 = 4 << 20;
@@ -156,7 +153,7 @@ impl RocksDbEngine {
             write_buffers_max: (affordable / BYTES_PER_WRITE_BUFFER).clamp(2, WRITE_BUFFERS_MAX)
                 as i32,
             base_level_bytes: (write_buffer_bytes as u64 / WRITE_BYTES_PER_BASE_LEVEL_BYTE)
-                .clamp(TABLE_FILE_BYTES, BASE_LEVEL_BYTES_MAX),
+                .clamp(TABLE_FILE_BYTES, WRITE_BUFFER_BYTES as u64),
             open_files_max: open_files_max(groups),
             write_bytes_per_second: None,
             lock: lock.downgrade(),
