@@ -1,9 +1,9 @@
 //! Prefetching of bodies from the local replica, whether or not it is the leader.
 //!
 //! While the bytes are cached, a download has one thread at a time, which reads a whole batch. While
-//! reads wait for the disk, each range gets a thread of its own. A batch is decoded in a turn of the
-//! bulk pool, after its reads have released the store. On an otherwise idle server, further batches
-//! run on [`SpareCores`].
+//! reads wait for the disk, each thread gets about a millisecond of ranges. A batch is decoded in a
+//! turn of the bulk pool, after its reads have released the store. On an otherwise idle server,
+//! further batches run on [`SpareCores`].
 
 mod disk_slots;
 
@@ -110,7 +110,7 @@ impl BodyPrefetcher for Download {
     }
 
     fn is_disk_bound(&self) -> bool {
-        self.slots.is_disk_bound()
+        self.slots.is_disk_slow()
     }
 }
 
@@ -133,8 +133,9 @@ impl Batch {
             let slot = self.slots.acquire().await;
             let (batch, core) = (Arc::clone(&self), spare_core.take());
             if self.slots.is_disk_bound() {
-                reads.push(start(slot, move || batch.read(at..at + 1)));
-                at += 1;
+                let end = self.ranges.len().min(at + self.slots.ranges_per_thread());
+                reads.push(start(slot, move || batch.read(at..end, |_| false)));
+                at = end;
                 continue;
             }
             let has_core = core.is_some();
@@ -178,7 +179,7 @@ impl Batch {
         first: usize,
         has_core: bool,
     ) -> Result<SequentialRead, GroupError> {
-        let stored = self.read(first..self.ranges.len())?;
+        let stored = self.read(first..self.ranges.len(), AccountSlots::is_disk_bound)?;
         if stored.len() == self.ranges.len() {
             let pool = &self.client.inner.bulk_pool;
             let turn = match has_core {
@@ -192,16 +193,19 @@ impl Batch {
         Ok(SequentialRead::Stored(stored))
     }
 
-    /// Reads the first of these ranges, and further ones until the account is disk-bound. This call
-    /// blocks.
-    fn read(&self, numbers: Range<usize>) -> Result<StoredRanges, GroupError> {
+    /// Reads the first of these ranges, and further ones until `should_stop`. This call blocks.
+    fn read(
+        &self,
+        numbers: Range<usize>,
+        should_stop: fn(&AccountSlots) -> bool,
+    ) -> Result<StoredRanges, GroupError> {
         self.replica.read_with_time(|state, _time_ms| {
             let (mut stored, mut timer) = (Vec::new(), ReadTimer::start());
             for (hash, range) in &self.ranges[numbers] {
                 stored.push(load_body_range(state, hash, range).ok().flatten());
                 self.client.count_body_read();
                 self.slots.record_read(timer.lap());
-                if self.slots.is_disk_bound() {
+                if should_stop(&self.slots) {
                     break;
                 }
             }

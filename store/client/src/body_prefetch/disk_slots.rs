@@ -1,7 +1,8 @@
 //! Threads for prefetching, which accounts share fairly, and the decision to use many of them.
 //!
 //! RocksDB cannot tell whether bytes are in the page cache. An account is therefore *disk-bound* while
-//! the threads of its recent reads have slept.
+//! the threads of its recent reads have slept. The disk's latency is estimated from the shortest recent
+//! waits: the others include queueing for the disk or a core, which more threads would make worse.
 
 use std::{
     collections::HashMap,
@@ -38,6 +39,13 @@ const DISK_BOUND_SCORE: u32 = 16;
 /// Highest score. Each cached read subtracts one.
 const SCORE_MAX: u32 = 48;
 
+/// Time for which a thread should wait for its ranges, in microseconds: twenty thread switches.
+const THREAD_WAIT_US: u32 = 1_000;
+
+/// A wait above the estimated latency raises it by this fraction of the difference. Four waits of
+/// 20 ms make a disk slow again.
+const LATENCY_RISE_DIVISOR: u32 = 128;
+
 /// Prefetching threads of a process.
 pub(crate) struct DiskSlots {
     threads: FairQueue<AccountId>,
@@ -51,6 +59,8 @@ pub(super) struct AccountSlots {
     threads: FairQueue<AccountId>,
     own: Arc<Semaphore>,
     score: AtomicU32,
+    /// Estimated latency of the disk, from [`THREAD_SWITCH`] to [`THREAD_WAIT_US`].
+    latency_us: AtomicU32,
 }
 
 /// Times consecutive reads of the current thread.
@@ -77,6 +87,7 @@ impl DiskSlots {
                 threads: self.threads.clone(),
                 own: Arc::new(Semaphore::new(ACCOUNT_THREADS_MAX)),
                 score: AtomicU32::new(0),
+                latency_us: AtomicU32::new(THREAD_WAIT_US),
             })
         }))
     }
@@ -94,18 +105,36 @@ impl AccountSlots {
         self.score.load(Relaxed) >= DISK_BOUND_SCORE
     }
 
+    /// Number of ranges for one thread of a disk-bound account; at least one.
+    pub(super) fn ranges_per_thread(&self) -> usize {
+        (THREAD_WAIT_US / self.latency_us.load(Relaxed)) as usize
+    }
+
+    /// True if the disk is so slow that each range needs its own thread.
+    pub(super) fn is_disk_slow(&self) -> bool {
+        self.is_disk_bound() && self.ranges_per_thread() == 1
+    }
+
     /// Records a read, with its duration if it has waited.
     pub(super) fn record_read(&self, waited: Option<Duration>) {
         // An update that a concurrent one overwrites only delays the decision.
         let score = self.score.load(Relaxed);
         let score = match waited {
             Some(waited) => {
+                self.record_latency(waited);
                 let switches = waited.div_duration_f32(THREAD_SWITCH) as u32;
                 SCORE_MAX.min(score + switches.min(DISK_BOUND_SCORE - 1))
             }
             None => score.saturating_sub(1),
         };
         self.score.store(score, Relaxed);
+    }
+
+    fn record_latency(&self, waited: Duration) {
+        let waited_us = u32::try_from(waited.max(THREAD_SWITCH).as_micros()).unwrap_or(u32::MAX);
+        let before = self.latency_us.load(Relaxed);
+        let risen = before + waited_us.saturating_sub(before).div_ceil(LATENCY_RISE_DIVISOR);
+        self.latency_us.store(risen.min(waited_us).min(THREAD_WAIT_US), Relaxed);
     }
 }
 
@@ -147,6 +176,24 @@ mod tests {
         assert!(!slots.of(AccountId(2)).is_disk_bound());
         (0..40).for_each(|_| slots.of(AccountId(1)).record_read(None));
         assert!(!slots.of(AccountId(1)).is_disk_bound());
+    }
+
+    #[test]
+    fn threads_share_ranges_only_while_the_disk_is_fast() {
+        let slots = DiskSlots::default().of(AccountId(1));
+        let after = |waits_us: &[u64]| {
+            for wait_us in waits_us {
+                slots.record_read(Some(Duration::from_micros(*wait_us)));
+            }
+            assert!(slots.is_disk_bound());
+            (slots.ranges_per_thread(), slots.is_disk_slow())
+        };
+        assert_eq!(after(&[20_000; 2]), (1, true));
+        assert_eq!(after(&[100]), (10, false));
+        // Waits for a busy core do not make the disk slow.
+        assert_eq!(after(&[2_000; 8]), (4, false));
+        assert_eq!(after(&[0]), (20, false));
+        assert_eq!(after(&[20_000; 4]), (1, true));
     }
 
     #[test]
