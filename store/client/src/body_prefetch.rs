@@ -125,7 +125,7 @@ impl Batch {
         if let Some(previous) = previous {
             let _closed = previous.await;
         }
-        let mut spare_core = self.borrow_spare_core();
+        let mut spare_core = self.borrow_spare_core().filter(|_| !self.slots.is_disk_bound());
         let next = spare_core.is_none().then_some(next);
         let mut reads: Vec<BoxFuture<'static, Result<StoredRanges, GroupError>>> = Vec::new();
         let mut at = 0;
@@ -152,6 +152,9 @@ impl Batch {
         for read in reads {
             stored.extend(read.await?);
         }
+        if let Some(core) = self.borrow_spare_core() {
+            return start(core, move || Ok(self.decode(stored))).await;
+        }
         let pool = self.client.inner.bulk_pool.clone();
         let turn = timeout(POOL_WAIT_MAX, pool.turn(self.account, self.raw_len())).await;
         match turn {
@@ -163,7 +166,7 @@ impl Batch {
     /// Takes a spare core if nobody else needs it.
     fn borrow_spare_core(&self) -> Option<OwnedSemaphorePermit> {
         let inner = &self.client.inner;
-        let is_idle = !self.slots.is_disk_bound()
+        let is_idle = !self.slots.is_disk_slow()
             && inner.loads.is_alone(self.account, QUIET_TIME_MIN)
             && inner.loads.are_peers_quiet(PEER_QUIET_TIME_MIN);
         if !is_idle {
