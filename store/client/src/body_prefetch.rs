@@ -222,10 +222,16 @@ impl Batch {
         let bytes = chunks.map(LoadedChunk::stored_len).sum();
         let loads = &self.client.inner.loads;
         loads.record_request(self.account, self.shard, bytes);
-        let read = stored.into_iter().zip(&self.ranges);
-        read.map_while(|(chunks, (_, range))| decode_body_range(chunks?, range.clone()).ok())
-            .map(Bytes::from)
-            .collect()
+        let (mut buffer, mut spans) = (Vec::with_capacity(self.raw_len()), Vec::new());
+        for (chunks, (_, range)) in stored.into_iter().zip(&self.ranges) {
+            let from = buffer.len();
+            match chunks.map(|chunks| decode_body_range(chunks, range.clone(), &mut buffer)) {
+                Some(Ok(())) => spans.push(from..buffer.len()),
+                _ => break,
+            }
+        }
+        let decoded = Bytes::from(buffer);
+        spans.into_iter().map(|span| decoded.slice(span)).collect()
     }
 
     fn raw_len(&self) -> usize {
