@@ -5,6 +5,7 @@
 //! turn of the bulk pool, after its reads have released the store. On an otherwise idle server,
 //! further batches run on [`SpareCores`].
 
+mod batch_buffer;
 mod disk_slots;
 
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -22,7 +23,10 @@ use tokio::{
 };
 
 pub(crate) use self::disk_slots::DiskSlots;
-use self::disk_slots::{AccountSlots, ReadTimer};
+use self::{
+    batch_buffer::BatchBuffer,
+    disk_slots::{AccountSlots, ReadTimer},
+};
 use crate::{
     StoreClient,
     body_reads::BodyRange,
@@ -222,15 +226,15 @@ impl Batch {
         let bytes = chunks.map(LoadedChunk::stored_len).sum();
         let loads = &self.client.inner.loads;
         loads.record_request(self.account, self.shard, bytes);
-        let (mut buffer, mut spans) = (Vec::with_capacity(self.raw_len()), Vec::new());
+        let (mut buffer, mut spans) = (BatchBuffer::new(self.raw_len()), Vec::new());
         for (chunks, (_, range)) in stored.into_iter().zip(&self.ranges) {
-            let from = buffer.len();
-            match chunks.map(|chunks| decode_body_range(chunks, range.clone(), &mut buffer)) {
-                Some(Ok(())) => spans.push(from..buffer.len()),
+            let from = buffer.0.len();
+            match chunks.map(|chunks| decode_body_range(chunks, range.clone(), &mut buffer.0)) {
+                Some(Ok(())) => spans.push(from..buffer.0.len()),
                 _ => break,
             }
         }
-        let decoded = Bytes::from(buffer);
+        let decoded = Bytes::from_owner(buffer);
         spans.into_iter().map(|span| decoded.slice(span)).collect()
     }
 
