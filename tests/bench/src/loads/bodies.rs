@@ -4,6 +4,8 @@
 //! others read it repeatedly, and so also measure a server's cache of bodies.
 
 use std::io;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use mailrook_tests::client::{Imap, wire_error};
 use mailrook_tests::harness::in_parallel;
@@ -17,6 +19,9 @@ use crate::system::System;
 pub(super) const OCTETS: usize = 98_000_000;
 /// Repetitions, as a single fetch takes a seventh of a second.
 const REPEATS: usize = 4;
+/// Time from a restart to the first read. Idling slows that read, and Mailrook idles while the
+/// benchmark waits for its word index, so every server gets a pause that is longer than this wait.
+const PAUSE: Duration = Duration::from_secs(8);
 const COLD: Metric = Metric::rate("FETCH BODY.PEEK[], 98 MB, one client, cold page cache", "MB/s");
 const FIRST: Metric =
     Metric::rate("FETCH BODY.PEEK[], 98 MB, one client, first read", "MB/s").target(1.0);
@@ -38,7 +43,11 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
     system.restart()?;
     evict(&system.mail_folder())?;
     let mut samples = vec![measure(system, quick, 1, 1, COLD)?];
+    let restarted = Instant::now();
     system.restart()?;
+    if !quick {
+        thread::sleep(PAUSE.saturating_sub(restarted.elapsed()));
+    }
     for (clients, repeats, metric) in [(1, 1, FIRST), (1, REPEATS, ONE), (8, REPEATS, EIGHT)] {
         samples.push(measure(system, quick, clients, repeats, metric)?);
     }
