@@ -157,6 +157,8 @@ features! {
     KeptMail = 16, "keeping deleted mail, and legal holds";
     Standby = 16, "a standby node";
     TrashHabits = 16, "following clients' habits with the trash";
+    TableBatchReads = 16, "reading several table entries in one call";
+    SharedTermChecks = 16, "confirming the terms of several shards in one request";
     NoOpChecks = 16, "answering a follower's write without a log entry";
 }
 

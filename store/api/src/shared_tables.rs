@@ -2,9 +2,12 @@
 
 use std::ops::Range;
 
+use futures::future::try_join_all;
 use mailrook_shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage};
 
 use crate::StoreFuture;
+
+type Values = Vec<Option<Vec<u8>>>;
 
 /// Key-value tables that all nodes share, for the greylist, Bayes statistics, rate limits and the
 /// like. Entries are distributed over the shards by hash. Callers use them through
@@ -20,6 +23,11 @@ pub trait SharedTables: Send + Sync + 'static {
 
     /// Returns the value of an entry, unless it has expired.
     fn get(&self, table: SharedTableId, key: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>>;
+
+    /// Like [`SharedTables::get`] for each key, in order. The values are not one snapshot.
+    fn get_many(&self, table: SharedTableId, keys: Vec<Vec<u8>>) -> StoreFuture<'_, Values> {
+        Box::pin(try_join_all(keys.into_iter().map(|key| self.get(table, key))))
+    }
 
     /// Returns at most `limit` entries whose keys start with `prefix`, from all shards, each once.
     /// Entries that exist throughout the scan are always found, even while slots move between

@@ -9,7 +9,11 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, TryStreamExt, future::join_all, stream};
+use futures::{
+    FutureExt, StreamExt, TryStreamExt,
+    future::{join_all, try_join_all},
+    stream,
+};
 use mailrook_mailbox::{
     CommandRefusal, ShardCommand, SharedTableCommand, SharedTableId, SharedTableOp,
     SharedTableReply, TablePage, TablePageBuilder,
@@ -42,6 +46,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 type TableUpdate = (SharedTableId, Vec<u8>, SharedTableOp);
 
 type KeyValue = (Vec<u8>, Vec<u8>);
+
+type Values = Vec<Option<Vec<u8>>>;
 
 impl StoreClient {
     async fn update_now(
@@ -126,6 +132,46 @@ impl StoreClient {
                 Err(SlotNotHere) => slots = self.refresh_slot_map(&mut move_wait).await?,
             }
         }
+    }
+
+    async fn get_many_now(
+        &self,
+        table: SharedTableId,
+        keys: Vec<Vec<u8>>,
+    ) -> Result<Values, StoreError> {
+        let slots = self.slot_map().await?;
+        let mut values = vec![None; keys.len()];
+        let mut by_shard: BTreeMap<ShardId, Vec<(usize, Vec<u8>)>> = BTreeMap::new();
+        for (at, key) in keys.into_iter().enumerate() {
+            let shard = slots.shard_of(slot_of_table_key(table, &key));
+            by_shard.entry(shard).or_default().push((at, key));
+        }
+        let (mut reads, mut single_reads) = (Vec::new(), Vec::new());
+        if self.has_reached(Feature::TableBatchReads) {
+            for (&shard, wanted) in &by_shard {
+                let keys = wanted.iter().map(|(_, key)| key.clone()).collect();
+                let call = shard_query::table_get_many(table, keys);
+                reads.push(async move { self.inner.groups.read_shard(shard, &call).await }.boxed());
+            }
+        }
+        let mut answers = try_join_all(reads).await?.into_iter();
+        // Single reads supply the rest, and follow slots that have moved.
+        let mut missing = Vec::new();
+        for wanted in by_shard.into_values() {
+            let mut answer = answers.next().unwrap_or_default().into_iter();
+            for (at, key) in wanted {
+                if let Some(value) = answer.next() {
+                    values[at] = value;
+                } else {
+                    missing.push(at);
+                    single_reads.push(self.get_now(table, key, &[]).boxed());
+                }
+            }
+        }
+        for (at, value) in missing.into_iter().zip(try_join_all(single_reads).await?) {
+            values[at] = value;
+        }
+        Ok(values)
     }
 
     async fn scan_now(
@@ -350,6 +396,10 @@ impl SharedTables for StoreClient {
 
     fn get(&self, table: SharedTableId, key: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>> {
         self.get_now(table, key, &[]).boxed()
+    }
+
+    fn get_many(&self, table: SharedTableId, keys: Vec<Vec<u8>>) -> StoreFuture<'_, Values> {
+        self.get_many_now(table, keys).boxed()
     }
 
     fn scan(

@@ -389,6 +389,14 @@ pub enum ShardQuery {
         /// The query.
         query: RetentionQuery,
     },
+    /// Values of table entries. Answered by [`ShardAnswer::TableValues`]. Since
+    /// [`Feature::TableBatchReads`](mailrook_types::Feature::TableBatchReads).
+    TableGetMany {
+        /// Table to read.
+        table: SharedTableId,
+        /// Keys of the entries.
+        keys: Vec<Vec<u8>>,
+    },
 }
 
 /// Answer to a [`ShardQuery`].
@@ -504,6 +512,8 @@ pub enum ShardAnswer {
     HasDelivery(bool),
     /// Answer about kept mail.
     Retention(RetentionAnswer),
+    /// Values of the first keys. The list ends at a size limit, or before a slot that is not here.
+    TableValues(Vec<Option<Vec<u8>>>),
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).

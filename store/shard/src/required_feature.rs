@@ -165,6 +165,7 @@ impl ShardQuery {
             Self::Contacts { query, .. } => query.required_feature(),
             Self::KeywordCandidates { .. } => Feature::KeywordSearch,
             Self::TableRange { .. } => Feature::TableRanges,
+            Self::TableGetMany { .. } => Feature::TableBatchReads,
             Self::BodyRange { .. } => Feature::BodyRanges,
             Self::HasDelivery { .. } => Feature::DeliveryLookup,
             Self::Retention { .. } => Feature::KeptMail,

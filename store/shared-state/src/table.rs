@@ -60,6 +60,16 @@ impl<T> Table<T> {
         self.decode(stored.as_deref())
     }
 
+    /// Reads the values of several rows, in order, with one call per shard.
+    pub async fn get_many(
+        self,
+        tables: &dyn SharedTables,
+        keys: Vec<Vec<u8>>,
+    ) -> Result<Vec<Option<T>>, StoreError> {
+        let stored = tables.get_many(self.id, keys).await?;
+        stored.iter().map(|row| self.decode(row.as_deref())).collect()
+    }
+
     /// Reads a row for a later [`Table::compare_and_put`].
     pub async fn read(self, tables: &dyn SharedTables, key: &[u8]) -> Result<Row<T>, StoreError> {
         let stored = tables.get(self.id, key.to_vec()).await?;

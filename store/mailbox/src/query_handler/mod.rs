@@ -147,6 +147,7 @@ fn try_execute_query(
             ShardAnswer::Chunks(chunks.into_iter().map(crate::LoadedChunk::join).collect())
         }
         ShardQuery::TableGet { table, key } => tables::get(view, time_ms, *table, key)?,
+        ShardQuery::TableGetMany { table, keys } => tables::get_many(view, time_ms, *table, keys)?,
         ShardQuery::TableScan { table, prefix, after, limit } => {
             let scan = tables::TableScan::new(*table, prefix, *limit);
             scan.all_slots(view, time_ms, after.as_ref())?

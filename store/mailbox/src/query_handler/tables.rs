@@ -14,6 +14,9 @@ use crate::{
     slot_of_table_key, table_index, table_slots,
 };
 
+/// Size at which [`get_many`] stops, well below the limit of a message between nodes.
+const VALUES_BYTES_MAX: usize = 1 << 20;
+
 /// Returns the value of an entry, unless it has expired.
 pub(super) fn get(
     view: &dyn ReadView,
@@ -32,6 +35,22 @@ pub(super) fn get(
     let record = SharedTableRecord::decode(&stored)?;
     let value = (!record.has_expired(now)).then_some(record.value);
     Ok(ShardAnswer::TableValue(value))
+}
+
+pub(super) fn get_many(
+    view: &dyn ReadView,
+    now: i64,
+    table: SharedTableId,
+    keys: &[Vec<u8>],
+) -> Result<ShardAnswer, KvError> {
+    let (mut values, mut room) = (Vec::new(), VALUES_BYTES_MAX);
+    for key in keys {
+        let ShardAnswer::TableValue(value) = get(view, now, table, key)? else { break };
+        let Some(rest) = room.checked_sub(value.as_ref().map_or(0, Vec::len)) else { break };
+        values.push(value);
+        room = rest;
+    }
+    Ok(ShardAnswer::TableValues(values))
 }
 
 /// Slot, key and value of an entry.

@@ -315,6 +315,12 @@ calls! {
         ShardAnswer::SlotNotHere => Err(SlotNotHere),
     }
 
+    /// Reads the table entries of the first keys.
+    pub fn table_get_many(table: SharedTableId, keys: Vec<Vec<u8>>) -> Vec<Option<Vec<u8>>> {
+        ShardQuery::TableGetMany { table, keys };
+        ShardAnswer::TableValues(values) => values,
+    }
+
     /// Reads a page of table entries from all slots of the shard.
     pub fn table_scan(
         table: SharedTableId,

@@ -8,7 +8,7 @@ use std::sync::{
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_mailbox::{SharedTableId, SharedTableOp};
-use mailrook_store_api::SharedTables;
+use mailrook_store_api::{Mailstore, SharedTables};
 use mailrook_store_client::StoreClientOptions;
 use mailrook_types::{Feature, ShardId};
 
@@ -51,6 +51,45 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
             listed.extend(page.entries.into_iter().flat_map(|(_, value)| value));
         }
         assert_eq!(listed, Vec::from_iter((5..90).rev()), "level {level}");
+    }
+    node.shutdown().await;
+}
+
+/// Counts the reads of shards.
+struct Counting(Arc<AtomicU32>);
+
+impl Meddler for Counting {
+    fn read_barrier<'a>(
+        &'a self,
+        group: &'a dyn ConsensusGroup,
+    ) -> BoxFuture<'a, Result<(), GroupError>> {
+        self.0.fetch_add(u32::from(group.shard() != ShardId::META), Ordering::SeqCst);
+        group.read_barrier()
+    }
+}
+
+#[tokio::test]
+async fn get_many_keeps_the_order_and_reads_each_shard_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path()).await;
+    let (table, batched) = (SharedTableId(23), Feature::TableBatchReads.level());
+    let reads = Arc::new(AtomicU32::new(0));
+    // The last row's values do not fit in one answer per shard.
+    for (level, bytes) in [(batched - 1, 1), (batched, 2), (batched, 400_000)] {
+        let counting = || Counting(Arc::clone(&reads));
+        let client = meddled_client(&node, StoreClientOptions::default(), counting).await;
+        raise_level(&client, level).await;
+        let values = Vec::from_iter((0..10_u8).map(|key| (key % 2 == 0).then(|| vec![key; bytes])));
+        for (key, value) in (0_u8..).zip(values.clone()) {
+            let op = value
+                .map_or(SharedTableOp::Delete, |value| SharedTableOp::Put { value, expires: None });
+            client.update(vec![(table, vec![key], op)]).await.unwrap();
+        }
+        assert_eq!(client.has_feature(Feature::TableBatchReads).await.unwrap(), level == batched);
+        reads.store(0, Ordering::SeqCst);
+        let found = client.get_many(table, (0..10).map(|key| vec![key]).collect()).await.unwrap();
+        assert!(found == values, "level {level}, {bytes} bytes");
+        assert!(bytes != 2 || reads.load(Ordering::SeqCst) <= 2);
     }
     node.shutdown().await;
 }
