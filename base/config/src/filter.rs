@@ -70,8 +70,8 @@ settings! {
         /// Delay of the SMTP greeting for suspicious clients.
         greeting_pause: TimeSpan = "5s", span("0s", "20s"), agree(Front), reloadable;
         /// Time for which mail that a user has read, answered or filed must be kept before it is
-        /// learnt as ham; may be `"0s"`. Without it the time is one day, but a site with fewer than
-        /// 1,000 ham messages learns within seconds, and unlearns what is deleted within that day.
+        /// learnt as ham; may be `"0s"`. Without it the time is one day, but a site that still lacks
+        /// ham for its model learns within seconds, and unlearns what is deleted within that day.
         #[serde(skip_serializing_if = "Option::is_none")]
         ham_delay: Option<TimeSpan>, span("0s", "30d"), agree(Clients), example("1h"), reloadable;
     }

@@ -51,9 +51,6 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Wait before early learning. It skips mail that a client opens only as the user deletes it.
 const EARLY_DELAY: Duration = Duration::from_secs(2);
 
-/// Ham in the site model at which early learning ends, because more improves it little.
-const EARLY_HAM_MAX: u32 = 1_000;
-
 /// New candidates per account and day: more than a person reads.
 const CANDIDATES_PER_DAY_MAX: i64 = 2_000;
 
@@ -128,7 +125,8 @@ impl KeptMail {
         if messages.is_empty() {
             return Ok(());
         }
-        let (now, wait) = (Timestamp::now(), self.first_wait().await?);
+        self.model.site_resets().await?;
+        let (now, wait) = (Timestamp::now(), self.first_wait());
         let room = self.daily_room(account).await?;
         let hashes = Vec::from_iter(messages.keys().copied());
         let known = self.candidates(account, &hashes).await?;
@@ -202,11 +200,12 @@ impl KeptMail {
             return Ok(false);
         }
         self.check_due(now).await?;
-        Ok(self.first_wait().await? <= IDLE_POLL)
+        Ok(self.first_wait() <= IDLE_POLL)
     }
 
     /// Runs the checks that are due before `now`. One account's failure does not stop the others.
     pub(crate) async fn check_due(&self, now: Timestamp) -> Result<(), StoreError> {
+        self.model.site_resets().await?;
         let (mut unread, mut result) = (Some(time_key(now)), Ok(()));
         while let Some(end) = unread {
             let page = CHECKS.scan_descending(&*self.model.shared, Vec::new()..end, CHECKS_PAGE);
@@ -248,13 +247,15 @@ impl KeptMail {
                 continue;
             };
             let is_kept = kept.contains(&candidate.location);
+            let waits = candidate.learnt.is_none() && now < candidate.until && !self.is_early();
+            let next = if waits { candidate.until } else { candidate.next_check(now) };
             changes.push(match is_kept && verdict.is_none() && now < candidate.until {
-                true => candidate.schedule(account, message, candidate.next_check(now)),
+                true => candidate.schedule(account, message, next),
                 false => cancel_candidate(account, message),
             });
             changes.push(CHECKS.delete(&key));
             match (verdict, is_kept, candidate.learnt.as_deref()) {
-                (None, true, None) => unlearnt.push((message, candidate.clone())),
+                (None, true, None) if !waits => unlearnt.push((message, candidate.clone())),
                 (None, false, Some(text)) => {
                     let tokens = MessageTokens::from_text(text).ok();
                     deleted.extend(tokens.map(|tokens| sample(message, tokens, None)));
@@ -321,13 +322,13 @@ impl KeptMail {
         *self.delay.lock()
     }
 
-    /// Time from an action to the first check.
-    async fn first_wait(&self) -> Result<Duration, StoreError> {
-        if let Some(delay) = self.delay() {
-            return Ok(delay);
-        }
-        let lacks_ham = self.model.stats(None).await?.good < EARLY_HAM_MAX;
-        Ok(if lacks_ham { EARLY_DELAY } else { DAY })
+    fn is_early(&self) -> bool {
+        self.delay().is_none() && self.model.lacks_ham()
+    }
+
+    /// Time from an action to the first check, by the cached site model.
+    fn first_wait(&self) -> Duration {
+        if self.is_early() { EARLY_DELAY } else { self.delay().unwrap_or(DAY) }
     }
 
     async fn still_kept(

@@ -20,6 +20,9 @@ use crate::{
 /// Cache weight of an empty user model, in bytes.
 const USER_BYTES_MIN: usize = 512;
 
+/// Ham in the site model at which early learning ends, because more improves it little.
+const EARLY_HAM_MAX: i32 = 1_000;
+
 /// Bayes classifier. All sessions of a process share one cached copy of each model.
 pub struct JunkClassifier {
     pub(crate) shared: Arc<dyn SharedTables>,
@@ -205,7 +208,13 @@ impl JunkClassifier {
         wants(&self.site) || wants(&own)
     }
 
-    /// Number of times that the site model has been reset.
+    /// True if the cached site model is new, and still takes guesses.
+    pub(crate) fn lacks_ham(&self) -> bool {
+        let counts = self.site.counts.read();
+        counts.wants_guesses() && counts.messages().1 < EARLY_HAM_MAX
+    }
+
+    /// Updates the cached site model, and returns the number of times that it has been reset.
     pub(crate) async fn site_resets(&self) -> Result<u32, StoreError> {
         let mut position = self.site.position.lock().await;
         self.site.catch_up(&mut position).await?;

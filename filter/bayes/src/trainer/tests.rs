@@ -8,11 +8,11 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    Address, Domain, FlagUpdate, Flags, Keyword, MailboxName, Timestamp, TrainingLabel,
+    Address, BlobHash, Domain, FlagUpdate, Flags, Keyword, MailboxName, Timestamp, TrainingLabel,
 };
 
 use super::*;
-use crate::{TrainingVerdict, VerdictSink, VerdictSource};
+use crate::{MessageTokens, TrainingSample, TrainingVerdict, VerdictSink, VerdictSource};
 
 type Label = Option<TrainingLabel>;
 type Messages = (MailboxId, UidSet);
@@ -166,6 +166,23 @@ async fn new_site_learns_read_mail_early_and_unlearns_what_is_not_kept() {
     rig.move_to(&kept, "Trash").await;
     assert_eq!(rig.learnt(99 * HOUR).await, (1, 2));
     assert_eq!(*rig.sink.heard.lock(), [(USER, None, JUNK)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn site_without_spam_stops_learning_early_when_it_takes_no_more_guesses() {
+    let rig = Rig::new(None).await;
+    rig.add_read("INBOX", "Subject: before").await;
+    rig.trainer.flush().await;
+    let ham = |number: u8| TrainingSample {
+        message: BlobHash([number; 32]),
+        tokens: MessageTokens::from_message(b"Subject: agenda\r\n\r\n"),
+        label: GOOD,
+        is_guess: false,
+    };
+    rig.model.learn(None, &Vec::from_iter((0..200).map(ham))).await.unwrap();
+    rig.add_read("INBOX", "Subject: after").await;
+    assert_eq!(rig.learnt(HOUR).await, (0, 0));
+    assert_eq!(rig.learnt(25 * HOUR).await, (0, 2));
 }
 
 #[tokio::test(start_paused = true)]
