@@ -2,7 +2,8 @@
 //!
 //! Such a message is a *candidate* for a waiting period. Candidates and the times of their checks
 //! are rows in the cluster-wide tables, so any node can continue after a restart. Checks are
-//! idempotent, and need no lease.
+//! idempotent, and need no lease. The leader of the account's shard runs them. Other nodes take
+//! over those that are overdue, because the leader may be idle, or may run no trainer.
 //!
 //! A new site cannot wait a day for its first ham. It learns a candidate *early*, checks it again
 //! at growing intervals, and unlearns it if it is deleted within the period.
@@ -69,6 +70,10 @@ const WRITE_SECONDS_MAX: i64 = 30;
 /// Poll intervals: while a check of a short wait is near, and otherwise.
 const BUSY_POLL: Duration = Duration::from_millis(500);
 const IDLE_POLL: Duration = Duration::from_secs(60);
+
+/// Times for which a due check is left to the leader: several polls of either kind.
+const BUSY_TAKEOVER: Duration = Duration::from_secs(5);
+const IDLE_TAKEOVER: Duration = Duration::from_secs(150);
 
 /// Message that is ham if it stays.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -206,6 +211,8 @@ impl KeptMail {
     /// Runs the checks that are due before `now`. One account's failure does not stop the others.
     pub(crate) async fn check_due(&self, now: Timestamp) -> Result<(), StoreError> {
         self.model.site_resets().await?;
+        let takeover = if self.first_wait() <= IDLE_POLL { BUSY_TAKEOVER } else { IDLE_TAKEOVER };
+        let overdue = time_key(Timestamp(now.0 - takeover.as_millis() as i64));
         let (mut unread, mut result) = (Some(time_key(now)), Ok(()));
         while let Some(end) = unread {
             let page = CHECKS.scan_descending(&*self.model.shared, Vec::new()..end, CHECKS_PAGE);
@@ -213,7 +220,9 @@ impl KeptMail {
             unread = rest;
             let mut accounts = BTreeMap::<AccountId, Vec<_>>::new();
             for (key, (account, message)) in page.rows {
-                accounts.entry(account).or_default().push((key, message));
+                if key < overdue || self.store.leads_account(account).await {
+                    accounts.entry(account).or_default().push((key, message));
+                }
             }
             for (account, checks) in accounts {
                 let checked = self.check(account, checks, now).await;

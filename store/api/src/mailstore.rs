@@ -184,6 +184,12 @@ pub trait Mailstore: Send + Sync + 'static {
         Box::pin(std::future::ready(Some(Vec::new())))
     }
 
+    /// True if this node appears to lead the account's shard. It is a hint for sharing idempotent
+    /// work: during a failover or a move, several nodes or none may say so.
+    fn leads_account(&self, _account: AccountId) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(true))
+    }
+
     /// Subscribes to changes of an account.
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch>;
 

@@ -506,6 +506,14 @@ impl Mailstore for StoreClient {
         self.watch_now(account).boxed()
     }
 
+    fn leads_account(&self, account: AccountId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Ok(Some(shard)) = self.shard_of(account).await else { return false };
+            let replica = self.inner.groups.local_replica(shard);
+            replica.is_some_and(|group| group.status().role == mailrook_cluster::RaftRole::Leader)
+        })
+    }
+
     fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
         self.is_enabled(feature).boxed()
     }

@@ -90,6 +90,7 @@ struct State {
     ahead_ms: AtomicI64,
     clients: AtomicU64,
     sequences: AtomicU64,
+    is_follower: AtomicBool,
     mail_queries: AtomicU64,
     body_reads: AtomicU64,
     body_bytes_read: AtomicU64,
@@ -117,6 +118,7 @@ impl MemoryCluster {
             ahead_ms: AtomicI64::new(0),
             clients: AtomicU64::new(2),
             sequences: AtomicU64::new(1),
+            is_follower: AtomicBool::new(false),
             mail_queries: AtomicU64::new(0),
             body_reads: AtomicU64::new(0),
             body_bytes_read: AtomicU64::new(0),
@@ -146,6 +148,11 @@ impl MemoryCluster {
     pub fn connect_with_search_index(&self, search_index: SearchIndex) -> MemoryCluster {
         let client = StoreClientId(self.0.clients.fetch_add(1, Ordering::Relaxed));
         MemoryCluster(Arc::clone(&self.0), Process::new(client, search_index))
+    }
+
+    /// Makes [`Mailstore::leads_account`] false.
+    pub fn become_follower(&self) {
+        self.0.is_follower.store(true, Ordering::Relaxed);
     }
 
     /// Number of [`Mailstore::query`] calls so far. In a real cluster each is a round trip.
@@ -682,6 +689,10 @@ impl Mailstore for MemoryCluster {
         command: MaildropLockCommand,
     ) -> StoreFuture<'_, Result<MaildropLockOutcome, CommandRefusal>> {
         async move { self.maildrop_now(command) }.boxed()
+    }
+
+    fn leads_account(&self, _account: AccountId) -> BoxFuture<'_, bool> {
+        std::future::ready(!self.0.is_follower.load(Ordering::Relaxed)).boxed()
     }
 
     fn query(&self, _account: AccountId, query: ShardQuery) -> StoreFuture<'_, ShardAnswer> {

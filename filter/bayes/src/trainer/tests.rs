@@ -186,6 +186,18 @@ async fn site_without_spam_stops_learning_early_when_it_takes_no_more_guesses() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn follower_runs_only_the_checks_that_the_leader_has_left() {
+    let rig = Rig::new(Some(HOUR)).await;
+    let just_due = HOUR + Duration::from_secs(1);
+    rig.add_read("INBOX", "Subject: at the leader").await;
+    assert_eq!(rig.learnt(just_due).await, (0, 1));
+    rig.cluster.become_follower();
+    rig.add_read("INBOX", "Subject: at a follower").await;
+    assert_eq!(rig.learnt(just_due).await, (0, 1));
+    assert_eq!(rig.learnt(2 * HOUR).await, (0, 2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn configured_waiting_period_survives_a_restart() {
     let mut rig = Rig::new(Some(HOUR)).await;
     rig.add_read("INBOX", "Subject: kept").await;
