@@ -82,7 +82,8 @@ impl ActionBatch<'_> {
             true => Ok(()),
             false => self.state.scan_inbox(account, &self.actions).await,
         };
-        retry(RETRY_DELAYS, || self.state.kept_mail.add(account, &plan.kept)).await.and(scanned)
+        self.state.kept_mail.add(account, &plan.kept).await;
+        scanned
     }
 
     async fn plan(&self) -> Result<BatchPlan, StoreError> {

@@ -5,7 +5,7 @@
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use mailrook_shared_state::{Change, Codec, Table, table_ids};
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_supervisor::record_result;
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Keyed by [`message_key`].
-const VERDICTS: Table<RecordedVerdict> =
+pub(crate) const VERDICTS: Table<RecordedVerdict> =
     Table::new(table_ids::SPAM_VERDICTS, Codec::VERSIONED).discarding_undecodable();
 
 /// Seconds before each retry of background work when the store does not reply.
@@ -144,12 +144,8 @@ impl JunkClassifier {
         account: Option<AccountId>,
         messages: &[BlobHash],
     ) -> Result<Vec<Option<RecordedVerdict>>, StoreError> {
-        let mut reads = Vec::new();
-        for message in messages {
-            let key = message_key(account, *message);
-            reads.push(async move { VERDICTS.get(&*self.shared, &key).await });
-        }
-        try_join_all(reads).await
+        let keys = messages.iter().map(|message| message_key(account, *message)).collect();
+        VERDICTS.get_many(&*self.shared, keys).await
     }
 
     async fn record_verdicts(

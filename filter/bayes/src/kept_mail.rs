@@ -9,12 +9,12 @@
 //! at growing intervals, and unlearns it if it is deleted within the period.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
     time::Duration,
 };
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use mailrook_shared_state::{Change, Codec, Table, table_ids};
 use mailrook_store_api::{Mailstore, SharedTables, StoreError};
 use mailrook_supervisor::record_result;
@@ -28,9 +28,10 @@ use tokio::{
 
 use crate::{
     JunkClassifier, MessageTokens, TrainingSample,
-    dispatch::message_key,
+    dispatch::{RETRY_DELAYS, RecordedVerdict, VERDICTS, message_key, retry},
     mailbox_role::{MailboxRole, read_roles},
-    rows::expiry,
+    rows::{RECORDS, expiry},
+    scope::ModelScope,
     sender_ham::Sender,
     stored_message::{Location, by_mailbox, find_messages, is_automatic_reply},
     user_action::Intent,
@@ -61,8 +62,14 @@ const ROW_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Checks per batch.
 const CHECKS_PAGE: u32 = 100;
 
-/// Changes per write. A candidate may have 25 KB of tokens.
-const CHANGES_PER_WRITE: usize = 16;
+/// Size of a write: half of a Raft log entry. A candidate may have 25 KB of tokens.
+const WRITE_BYTES_MAX: usize = 256 << 10;
+
+/// Time for which new candidates are staged, so that all accounts share a commit on each shard.
+const STAGING_TIME: Duration = Duration::from_millis(500);
+
+/// Staged candidates at which a worker writes them itself.
+const STAGED_MAX: usize = 500;
 
 /// Time for which a due check waits for its candidate's row: longer than a failover.
 const WRITE_SECONDS_MAX: i64 = 30;
@@ -118,53 +125,75 @@ pub(crate) struct KeptMail {
     pub(crate) delay: Mutex<Option<Duration>>,
     /// Signals a new check that is due before the next idle poll.
     pub(crate) scheduled: Notify,
+    pub(crate) staged: Mutex<Staged>,
+    pub(crate) has_staged: Notify,
+    /// Held while staged candidates are written, so that a later location wins.
+    pub(crate) admitting: tokio::sync::Mutex<()>,
 }
 
+/// Messages that are not in [`CANDIDATES`] yet, or have moved.
+type Staged = BTreeMap<(AccountId, BlobHash), Location>;
+
+/// Key of a due check, its message, and the message's rows.
+type Check = (Vec<u8>, BlobHash, Option<Candidate>, Option<RecordedVerdict>);
+
 impl KeptMail {
-    /// Starts the waiting period of messages, or notes their new location.
-    pub(crate) async fn add(
-        &self,
-        account: AccountId,
-        messages: &BTreeMap<BlobHash, Location>,
-    ) -> Result<(), StoreError> {
-        if messages.is_empty() {
-            return Ok(());
+    /// Stages messages for [`KeptMail::admit`].
+    pub(crate) async fn add(&self, account: AccountId, messages: &BTreeMap<BlobHash, Location>) {
+        for (&message, &location) in messages {
+            self.staged.lock().insert((account, message), location);
+            self.has_staged.notify_one();
         }
+        let is_full = self.staged.lock().len() >= STAGED_MAX;
+        if is_full {
+            self.admit().await;
+        }
+    }
+
+    /// Starts the waiting period of the staged messages, or notes their new location.
+    pub(crate) async fn admit(&self) {
+        let _turn = self.admitting.lock().await;
+        let batch = std::mem::take(&mut *self.staged.lock());
+        if !batch.is_empty() {
+            record_result("junk-training", retry(RETRY_DELAYS, || self.admit_batch(&batch)).await);
+        }
+    }
+
+    async fn admit_batch(&self, batch: &Staged) -> Result<(), StoreError> {
+        let tables = &*self.model.shared;
         self.model.site_resets().await?;
         let (now, wait) = (Timestamp::now(), self.first_wait());
-        let room = self.daily_room(account).await?;
-        let hashes = Vec::from_iter(messages.keys().copied());
-        let known = self.candidates(account, &hashes).await?;
-        let mut labels = Vec::new();
-        for message in &hashes {
-            labels.push(self.model.learnt_label(account, *message));
-        }
-        let labels = try_join_all(labels).await?;
-        let (mut changes, mut added) = (Vec::new(), 0);
-        for ((&message, &location), (known, label)) in
-            messages.iter().zip(known.into_iter().zip(labels))
+        let accounts = BTreeSet::from_iter(batch.keys().map(|id| id.0));
+        let keys = accounts.iter().copied().map(daily_key).collect();
+        let used = DAILY_COUNTS.get_many(tables, keys).await?;
+        let mut used = BTreeMap::from_iter(accounts.into_iter().zip(used));
+        let keys = batch.keys().map(|id| message_key(Some(id.0), id.1)).collect();
+        let known = CANDIDATES.get_many(tables, keys).await?;
+        let keys = batch.keys().map(|id| ModelScope::User(id.0).record_key(id.1)).collect();
+        let records = RECORDS.get_many(tables, keys).await?;
+        let (mut changes, mut has_new) = (Vec::new(), false);
+        for ((&(account, message), &location), (known, record)) in
+            batch.iter().zip(known.into_iter().zip(records))
         {
-            match known {
-                Some(known) if known.location != location => {
+            let used = used.entry(account).or_default().get_or_insert(0);
+            if let Some(known) = known {
+                if known.location != location {
                     changes.push(Candidate { location, ..known }.put(account, message));
                 }
-                None if label.is_none() && added < room => {
-                    let new = Candidate {
-                        location,
-                        since: now,
-                        until: now.saturating_add(self.delay().unwrap_or(DAY)),
-                        learnt: None,
-                    };
-                    changes.push(new.put(account, message));
-                    changes.push(new.schedule(account, message, now.saturating_add(wait)));
-                    added += 1;
-                }
-                _ => {}
+            } else if *used < CANDIDATES_PER_DAY_MAX
+                && (record.is_none() || self.model.learnt_label(account, message).await?.is_none())
+            {
+                let until = now.saturating_add(self.delay().unwrap_or(DAY));
+                let new = Candidate { location, since: now, until, learnt: None };
+                changes.push(new.put(account, message));
+                changes.push(new.schedule(account, message, now.saturating_add(wait)));
+                changes.push(charge(account, 1));
+                *used += 1;
+                has_new = true;
             }
         }
         self.write(changes).await?;
-        self.charge_daily_room(account, added).await?;
-        if added > 0 && wait <= IDLE_POLL {
+        if has_new && wait <= IDLE_POLL {
             self.scheduled.notify_one();
         }
         Ok(())
@@ -181,12 +210,23 @@ impl KeptMail {
         account: AccountId,
         added: i64,
     ) -> Result<(), StoreError> {
-        let count = DAILY_COUNTS.add(&daily_key(account), added, expiry(DAY)).ignore_result();
-        self.write(Vec::from_iter((added > 0).then_some(count))).await
+        self.write(Vec::from_iter((added > 0).then(|| charge(account, added)))).await
     }
 
-    /// Runs the checks as they become due. Never returns.
+    /// Admits staged messages, and runs the checks as they become due. Never returns.
     pub(crate) async fn run(&self) {
+        tokio::join!(self.run_admissions(), self.run_checks());
+    }
+
+    async fn run_admissions(&self) {
+        loop {
+            self.has_staged.notified().await;
+            sleep(STAGING_TIME).await;
+            self.admit().await;
+        }
+    }
+
+    async fn run_checks(&self) {
         loop {
             sleep(BUSY_POLL).await;
             let polled = self.poll().await;
@@ -218,36 +258,44 @@ impl KeptMail {
             let page = CHECKS.scan_descending(&*self.model.shared, Vec::new()..end, CHECKS_PAGE);
             let (page, rest) = page.await?;
             unread = rest;
-            let mut accounts = BTreeMap::<AccountId, Vec<_>>::new();
+            let (mut due, mut keys) = (Vec::new(), Vec::new());
             for (key, (account, message)) in page.rows {
                 if key < overdue || self.store.leads_account(account).await {
-                    accounts.entry(account).or_default().push((key, message));
+                    due.push((key, account, message));
+                    keys.push(message_key(Some(account), message));
                 }
             }
+            let candidates = CANDIDATES.get_many(&*self.model.shared, keys.clone()).await?;
+            let verdicts = VERDICTS.get_many(&*self.model.shared, keys).await?;
+            let mut accounts = BTreeMap::<AccountId, Vec<Check>>::new();
+            for ((key, account, message), (candidate, verdict)) in
+                due.into_iter().zip(candidates.into_iter().zip(verdicts))
+            {
+                accounts.entry(account).or_default().push((key, message, candidate, verdict));
+            }
+            let mut changes = Vec::new();
             for (account, checks) in accounts {
                 let checked = self.check(account, checks, now).await;
-                result = result.and(checked);
+                result = result.and(checked.map(|more| changes.extend(more)));
             }
+            let written = self.write(changes).await;
+            result = result.and(written);
         }
         result
     }
 
+    /// Learns and unlearns. Returns the changes that complete the checks.
     async fn check(
         &self,
         account: AccountId,
-        checks: Vec<(Vec<u8>, BlobHash)>,
+        checks: Vec<Check>,
         now: Timestamp,
-    ) -> Result<(), StoreError> {
-        let messages = Vec::from_iter(checks.iter().map(|check| check.1));
-        let candidates = self.candidates(account, &messages).await?;
-        let locations = Vec::from_iter(candidates.iter().flatten().map(|one| one.location));
+    ) -> Result<Vec<Change<()>>, StoreError> {
+        let locations =
+            Vec::from_iter(checks.iter().filter_map(|one| Some(one.2.as_ref()?.location)));
         let kept = self.still_kept(account, &locations).await?;
-        let verdicts = self.model.recorded_verdicts(Some(account), &messages);
-        let verdicts = verdicts.await?;
         let (mut changes, mut unlearnt, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
-        for ((key, message), (candidate, verdict)) in
-            checks.into_iter().zip(candidates.into_iter().zip(verdicts))
-        {
+        for (key, message, candidate, verdict) in checks {
             let Some(candidate) = candidate else {
                 // The candidate may be on another shard, and not written yet.
                 if key < time_key(Timestamp::from_secs(now.as_secs() - WRITE_SECONDS_MAX)) {
@@ -274,7 +322,7 @@ impl KeptMail {
         }
         self.learn(account, unlearnt, now).await?;
         self.model.withdraw_guesses(account, deleted).await?;
-        self.write(changes).await
+        Ok(changes)
     }
 
     async fn learn(
@@ -363,19 +411,6 @@ impl KeptMail {
         Ok(kept)
     }
 
-    async fn candidates(
-        &self,
-        account: AccountId,
-        messages: &[BlobHash],
-    ) -> Result<Vec<Option<Candidate>>, StoreError> {
-        let mut reads = Vec::new();
-        for message in messages {
-            let key = message_key(Some(account), *message);
-            reads.push(async move { CANDIDATES.get(&*self.model.shared, &key).await });
-        }
-        try_join_all(reads).await
-    }
-
     async fn write(&self, changes: Vec<Change<()>>) -> Result<(), StoreError> {
         write_in_parts(&*self.model.shared, changes).await
     }
@@ -423,15 +458,29 @@ pub(crate) fn cancel_candidate(account: AccountId, message: BlobHash) -> Change<
 /// Applies changes whose rows may hold tokens.
 pub(crate) async fn write_in_parts(
     tables: &dyn SharedTables,
-    mut changes: Vec<Change<()>>,
+    changes: Vec<Change<()>>,
 ) -> Result<(), StoreError> {
     let mut writes = Vec::new();
-    while !changes.is_empty() {
-        let some = changes.split_off(changes.len().saturating_sub(CHANGES_PER_WRITE));
-        writes.push(Change::apply_all(tables, some));
+    for part in split_by_size(changes) {
+        writes.push(Change::apply_all(tables, part));
     }
     let results = join_all(writes).await;
     results.into_iter().try_for_each(|result| result.map(drop))
+}
+
+fn split_by_size(changes: Vec<Change<()>>) -> Vec<Vec<Change<()>>> {
+    let (mut parts, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+    for change in changes {
+        bytes += change.size();
+        match parts.last_mut() {
+            Some(part) if bytes <= WRITE_BYTES_MAX => part.push(change),
+            _ => {
+                bytes = change.size();
+                parts.push(vec![change]);
+            }
+        }
+    }
+    parts
 }
 
 /// Builds a guess, or its withdrawal.
@@ -441,6 +490,10 @@ pub(crate) fn sample(
     label: Option<TrainingLabel>,
 ) -> TrainingSample {
     TrainingSample { message, tokens, label, is_guess: label.is_some() }
+}
+
+fn charge(account: AccountId, added: i64) -> Change<()> {
+    DAILY_COUNTS.add(&daily_key(account), added, expiry(DAY)).ignore_result()
 }
 
 fn daily_key(account: AccountId) -> Vec<u8> {
@@ -457,6 +510,21 @@ mod tests {
     use mailrook_types::{MailboxId, Uid};
 
     use super::*;
+
+    #[test]
+    fn writes_are_split_by_size() {
+        for (bytes, expected) in [(0, vec![25]), (25_000, vec![10, 10, 5])] {
+            let candidate = Candidate {
+                location: (MailboxId(7), Uid::MIN),
+                since: Timestamp(2),
+                until: Timestamp(3),
+                learnt: Some("t".repeat(bytes)),
+            };
+            let put = |number: u8| candidate.put(AccountId(7), BlobHash([number; 32]));
+            let parts = split_by_size((0..25).map(put).collect());
+            assert_eq!(Vec::from_iter(parts.iter().map(Vec::len)), expected);
+        }
+    }
 
     #[test]
     fn candidate_keeps_its_format() {

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use futures::FutureExt;
 use mailrook_cache::Cache;
 use mailrook_store_api::Mailstore;
-use mailrook_supervisor::{catch_panic, record_result, supervise};
+use mailrook_supervisor::{catch_panic, meter, record_result, supervise};
 use mailrook_types::{AccountId, FlagUpdate, MailboxId, SystemFlags, Uid, UidSet};
 use parking_lot::Mutex;
 use tokio::{
@@ -111,6 +111,9 @@ impl JunkTrainer {
                 store: Arc::clone(&store),
                 delay: Mutex::new(delay),
                 scheduled: Notify::new(),
+                staged: Mutex::default(),
+                has_staged: Notify::new(),
+                admitting: tokio::sync::Mutex::default(),
             },
             model,
             store,
@@ -127,12 +130,12 @@ impl JunkTrainer {
         });
         let mut tasks = JoinSet::new();
         for _ in 0..WORKERS {
-            tasks.spawn(Arc::clone(&state).work());
+            tasks.spawn(meter("junk-training", Arc::clone(&state).work()));
         }
         let shared = Arc::clone(&state);
         tasks.spawn(supervise("ham-training", move || {
             let state = Arc::clone(&shared);
-            async move { state.kept_mail.run().await }
+            meter("ham-training", async move { state.kept_mail.run().await })
         }));
         let tasks = Arc::new(Mutex::new(tasks));
         JunkTrainer { state, tasks }
@@ -202,6 +205,7 @@ impl JunkTrainer {
             self.state.waiting.notify_one();
             sleep(FLUSH_POLL).await;
         }
+        self.state.kept_mail.admit().await;
     }
 
     /// Applies the queued actions, for a limited time, and ends the tasks.

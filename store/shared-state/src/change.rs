@@ -70,6 +70,20 @@ impl<R> Change<R> {
         (results.map(|(decoder, reply)| Ok(decoder.decode(reply)?))).collect()
     }
 
+    /// Upper bound of the change's size in a log entry, in bytes.
+    pub fn size(&self) -> usize {
+        /// Table, lengths, expiry and the like.
+        const OVERHEAD: usize = 48;
+        let values = match &self.request.2 {
+            SharedTableOp::Put { value, .. } => value.len(),
+            SharedTableOp::CompareAndPut { expected, value, .. } => {
+                expected.as_ref().map_or(0, Vec::len) + value.len()
+            }
+            SharedTableOp::Add { .. } | SharedTableOp::Delete => 0,
+        };
+        OVERHEAD + self.request.1.len() + values
+    }
+
     /// Drops the result, so that changes of different kinds fit into one batch.
     pub fn ignore_result(self) -> Change<()> {
         Change { request: self.request, decoder: ReplyDecoder::new("table change", |_| Some(())) }
