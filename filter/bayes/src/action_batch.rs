@@ -95,13 +95,16 @@ impl ActionBatch<'_> {
         self.find_moves_from_junk(&mut found, &in_junk).await?;
         let messages = Vec::from_iter(found.iter_mut().map(|(_, _, message)| message));
         reuploads::identify(&*model.shared, account, messages).await?;
-        let hashes = Vec::from_iter(found.iter().map(|(_, _, message)| message.hash));
+        // A guess needs no read here: its check looks for a verdict.
+        let judged = found.iter().filter(|(intent, ..)| *intent != Intent::Keep);
+        let hashes = Vec::from_iter(judged.map(|(_, _, message)| message.hash));
         let records = model.recorded_verdicts(Some(account), &hashes).await?;
+        let records = BTreeMap::from_iter(hashes.into_iter().zip(records));
         let mut planned = HashMap::<BlobHash, RecordedVerdict>::new();
         let mut plan = BatchPlan::default();
-        for ((intent, location, message), record) in found.into_iter().zip(records) {
+        for (intent, location, message) in found {
             let hash = message.hash;
-            let record = planned.get(&hash).copied().or(record);
+            let record = planned.get(&hash).copied().or(records.get(&hash).copied().flatten());
             let mut previous = record.and_then(|record| record.label);
             if record.is_none() && matches!(intent, Intent::Dispute | Intent::Withdraw) {
                 // Version 0.3.0 kept verdicts only in the model.

@@ -31,7 +31,7 @@ pub const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Backoff after a failed refresh, so that not every message waits for an unreachable store.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Journal entries read concurrently, once the first one is known to exist.
+/// Maximum number of journal entries read concurrently.
 const READ_AHEAD: usize = 16;
 
 /// Maximum attempts to write a change whose response was lost. Each can take the store's full
@@ -174,7 +174,8 @@ impl ModelCopy {
             let root = ROOTS.read(&*self.shared, &root_key);
             let (root, rows) = try_join(root, self.read_journal(position.next, ahead)).await?;
             let (root, root_row) = (root.value.unwrap_or_default(), root.stored);
-            ahead = READ_AHEAD;
+            // A copy is usually only an entry or two behind.
+            ahead = READ_AHEAD.min(ahead * 4);
             let has_expired = root_row.is_none() && position.root_row.is_some();
             let is_other = root.rewrite_count != position.root.rewrite_count || has_expired;
             // An older release has compacted the journal. All nodes must lose the same samples.

@@ -65,26 +65,19 @@ pub(crate) async fn identify(
     account: AccountId,
     messages: Vec<&mut StoredMessage>,
 ) -> Result<(), StoreError> {
-    let mut reads = Vec::new();
-    for message in &messages {
-        let envelope = message.envelope.filter(|_| message.is_upload());
-        reads.push(async move {
-            match envelope {
-                Some(envelope) => {
-                    let key = envelope_key(account, envelope);
-                    ORIGINALS.get(tables, &key).await
-                }
-                None => Ok(None),
-            }
-        });
+    let uploads = messages.iter().filter(|message| message.is_upload());
+    let mut keys =
+        Vec::from_iter(uploads.filter_map(|one| Some(envelope_key(account, one.envelope?))));
+    if keys.len() > 1 && !has_verdicts(tables, account).await? {
+        keys.clear();
     }
-    let originals = futures::future::try_join_all(reads).await?;
+    let mut originals = ORIGINALS.get_many(tables, keys).await?.into_iter();
     let mut earlier = HashMap::<BlobHash, BlobHash>::new();
-    for (message, original) in messages.into_iter().zip(originals) {
+    for message in messages {
         if let Some(envelope) = message.envelope {
             let first = *earlier.entry(envelope).or_insert(message.hash);
             if message.is_upload() {
-                message.hash = original.unwrap_or(first);
+                message.hash = originals.next().flatten().unwrap_or(first);
             }
         }
     }

@@ -198,6 +198,17 @@ async fn follower_runs_only_the_checks_that_the_leader_has_left() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reading_teaches_no_ham_after_a_withdrawn_report() {
+    let rig = Rig::new(None).await;
+    let message = rig.add("INBOX", "Subject: doubtful", 1).await;
+    rig.mark(&message, FlagUpdate::Add, "$Junk");
+    rig.mark(&message, FlagUpdate::Remove, "$Junk");
+    rig.trainer.flush().await;
+    rig.record(&message, UserMailAction::Read);
+    assert_eq!(rig.learnt(25 * HOUR).await, (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn configured_waiting_period_survives_a_restart() {
     let mut rig = Rig::new(Some(HOUR)).await;
     rig.add_read("INBOX", "Subject: kept").await;
