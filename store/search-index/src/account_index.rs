@@ -315,7 +315,7 @@ impl AccountIndex {
         let size: u64 = ranges.iter().map(|range| range.len() as u64).sum();
         let pool = self.replica.host.memory_pool();
         let memory = pool.charge(MemoryUse::Search, ResourceOwner::Server, 2 * size);
-        let bytes = self.replica.body_ranges(hash, ranges)?;
+        let bytes = self.replica.body_ranges(hash, &ranges)?;
         let entry = Entry {
             id,
             fingerprint: fingerprint(&hash),

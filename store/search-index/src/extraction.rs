@@ -1,7 +1,7 @@
 //! Indexing of documents. No account is locked while the extractor runs.
 
 use std::{
-    io, iter,
+    io,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -179,7 +179,7 @@ impl WordIndex {
         let (replica, encoding) = (self.replica(shard), part.fields.encoding.clone());
         let range = part.body_start..part.body_start + size;
         blocking(move || {
-            let encoded = replica.body_ranges(hash, iter::once(range))?.pop().unwrap_or_default();
+            let encoded = replica.body_ranges(hash, &[range])?.pop().unwrap_or_default();
             let decoded = decode_transfer(&encoding, &encoded).unwrap_or(encoded);
             let digest = *blake3::hash(&decoded).as_bytes();
             Ok((decoded, digest))

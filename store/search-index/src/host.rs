@@ -4,8 +4,10 @@ use std::{io, ops::Range, sync::Arc};
 
 use futures::future::BoxFuture;
 use mailrook_kv::{KvError, ReadView};
-use mailrook_mailbox::{BodyChunk, ShardAnswer, ShardQuery, execute_query, stored_messages};
-use mailrook_store_api::{ParsedMessageDetail, budget::MemoryPool, decompress_chunk};
+use mailrook_mailbox::{BodyChunk, load_body_range, stored_messages};
+use mailrook_store_api::{
+    ATTACHMENT_LEN_MIN, ParsedMessageDetail, budget::MemoryPool, decode_body_range,
+};
 use mailrook_types::{AccountId, BlobHash, BodyPart, ShardId};
 
 /// Kind of the errors of a replica, as opposed to those of the index.
@@ -67,23 +69,25 @@ impl Replica {
         Ok(Some((stored.hash, detail.structure, stored.prefix)))
     }
 
-    /// Reads ranges of a body. Consecutive ranges in one chunk share its read.
+    /// Reads ranges of a body, without loading or decoding the attachments between them.
     pub(crate) fn body_ranges(
         &self,
         hash: BlobHash,
-        ranges: impl IntoIterator<Item = Range<u32>>,
+        ranges: &[Range<u32>],
     ) -> io::Result<Vec<Vec<u8>>> {
-        let (mut loaded, mut chunk) = (None, Vec::new());
+        let (mut window, mut decoded) = (0..0, Vec::new());
         let mut all = Vec::new();
-        for range in ranges {
+        for (index, range) in ranges.iter().enumerate() {
             let mut bytes: Vec<u8> = Vec::with_capacity(range.len());
             while bytes.len() < range.len() {
-                let at = range.start as usize + bytes.len();
-                let number = (at / BodyChunk::RAW_LEN) as u32;
-                if loaded.replace(number) != Some(number) {
-                    chunk = self.chunk(hash, number)?;
+                let at = range.start + bytes.len() as u32;
+                if !window.contains(&at) {
+                    window = read_window(at, &ranges[index..]);
+                    let chunks = self.read(|view| load_body_range(view, &hash, &window))?;
+                    let chunks = chunks.ok_or_else(|| replica_error("the body does not exist"))?;
+                    decoded = decode_body_range(chunks, window.clone()).map_err(replica_error)?;
                 }
-                let rest = chunk.get(at % BodyChunk::RAW_LEN..).unwrap_or_default();
+                let rest = decoded.get((at - window.start) as usize..).unwrap_or_default();
                 if rest.is_empty() {
                     break;
                 }
@@ -94,15 +98,20 @@ impl Replica {
         }
         Ok(all)
     }
+}
 
-    fn chunk(&self, hash: BlobHash, first: u32) -> io::Result<Vec<u8>> {
-        let query = ShardQuery::Chunks { hash, first, count: 1 };
-        let ShardAnswer::Chunks(mut chunks) = self.read(|view| execute_query(view, 0, &query))?
-        else {
-            return Err(replica_error("the body does not exist"));
-        };
-        chunks.pop().map_or(Ok(Vec::new()), decompress_chunk).map_err(replica_error)
+/// Extends a read from `start` over `ranges`, up to the end of its chunk or a gap that could hold an
+/// attachment. Each read decompresses the chunk's text again, so small parts share one.
+fn read_window(start: u32, ranges: &[Range<u32>]) -> Range<u32> {
+    let mut end = start;
+    for range in ranges {
+        if range.start.saturating_sub(end) as usize >= ATTACHMENT_LEN_MIN {
+            break;
+        }
+        end = end.max(range.end);
     }
+    let chunk_len = BodyChunk::RAW_LEN as u32;
+    start..end.min((start / chunk_len + 1).saturating_mul(chunk_len))
 }
 
 /// Shortens a body hash. It tells apart the messages that had one ID before and after a restore.

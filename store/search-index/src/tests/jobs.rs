@@ -234,3 +234,20 @@ async fn added_author_is_indexed_and_an_entry_without_one_is_left_to_the_scan() 
     let matches = rig.find_in(Field::From.into(), "scanner", true).await;
     assert_eq!(ids.map(|id| matches.decide(0, id)), [Some(true), None, Some(false)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn text_is_indexed_without_reading_the_attachment_between_its_parts() {
+    let mut rig = Rig::new().await;
+    let image = format!("{}\r\n", "QUJD".repeat(19)).repeat(200);
+    // The last part crosses into the second chunk.
+    let hay = format!("hay{}\r\n", " ".repeat(70)).repeat(3_500);
+    let id = rig.append(&format!(
+        "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nneedle\r\n\
+         --b\r\nContent-Type: image/png\r\nContent-Transfer-Encoding: base64\r\n\r\n{image}\
+         --b\r\n\r\nthread\r\n{hay}thimble\r\n--b--\r\n"
+    ));
+    rig.lose_attachments();
+    rig.settle().await;
+    let found = rig.find("needle thread thimble", false).await;
+    assert_eq!([0, 1, 2].map(|keyword| found.decide(keyword, id)), [Some(true); 3]);
+}

@@ -16,7 +16,8 @@ use mailrook_kv::{
 };
 use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AppendBatch, BodySource, MailboxRef,
-    NewMessage, QuotaLimit, ShardCommand, ShardReply, ShardStateMachine, stored_messages,
+    NewMessage, QuotaLimit, ShardCommand, ShardReply, ShardStateMachine, chunk_part_keys,
+    stored_messages,
 };
 use mailrook_search_text::{Fields, Keyword};
 use mailrook_store_api::{
@@ -144,6 +145,19 @@ impl Rig {
         }
         store.write(batch).unwrap();
         *self.host.store.lock() = store;
+    }
+
+    /// Deletes the attachment parts, which are stored apart from their chunks.
+    pub(super) fn lose_attachments(&self) {
+        let (snapshot, mut batch, mut count) = (self.snapshot(), KvWriteBatch::default(), 0);
+        for (_, _, value) in snapshot.pairs().filter(|(space, ..)| *space == KeySpace::Body) {
+            for key in chunk_part_keys(value) {
+                batch.delete(KeySpace::Body, key);
+                count += 1;
+            }
+        }
+        assert!(count > 0);
+        self.host.store.lock().write(batch).unwrap();
     }
 
     pub(super) fn change(&mut self, operation: AccountOperation) {
