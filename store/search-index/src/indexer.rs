@@ -8,22 +8,32 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_store_api::budget::{MemoryUse, Reservation, ResourceOwner};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    Content, WordIndex, account_index::AccountIndex, host::REPLICA_ERROR, word_index::AccountKey,
+    Content, IndexHost, WordIndex, account_index::AccountIndex, host::REPLICA_ERROR,
+    word_index::AccountKey,
 };
 
 /// Memory for a batch or a merge.
 const WRITER_BYTES: u64 = 12 << 20;
 
-/// Ratio of pause to work on a busy node, and the ratio for an account that was searched.
+/// Ratio of pause to work on a busy node, and the ratio for a searched account or an overdue job.
 const PAUSE_PER_WORK: u32 = 50;
-const SEARCHED_PAUSE_PER_WORK: u32 = 4;
+const URGENT_PAUSE_PER_WORK: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Time without activity that ends a pause.
-const QUIET_TIME: Duration = Duration::from_millis(100);
+/// Age at which a backlog is overdue. A node that is never idle must complete its index too.
+const OVERDUE_AGE: Duration = Duration::from_secs(3_600);
+
+/// Turns of searched accounts for each turn of another, so that both kinds last about as long.
+const SEARCHED_TURNS: u32 = PAUSE_PER_WORK / URGENT_PAUSE_PER_WORK;
+
+/// Time without activity after which a node is idle. It outlasts the gaps in a light load.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+
+/// Interval at which a waiting job checks for activity or memory.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Delays before an account is retried, after an error of the index and of its replica.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -34,21 +44,20 @@ impl WordIndex {
     pub fn run(&self, content: Content) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let queue = &self.0.queues[content as usize];
-            // Searched accounts get every other turn.
-            for prefers_searched in [true, false].into_iter().cycle() {
+            let mut activity = ActivityMonitor::new(&*self.0.host);
+            for turn in (0..=SEARCHED_TURNS).cycle() {
                 let searched: Vec<AccountKey> = self.0.searched.lock().keys().copied().collect();
-                let preferred: &[AccountKey] = if prefers_searched { &searched } else { &[] };
+                let preferred: &[AccountKey] = if turn < SEARCHED_TURNS { &searched } else { &[] };
                 let key = queue.next(preferred).await;
-                let (started, activity) = (Instant::now(), self.0.host.activity());
+                let is_urgent =
+                    self.0.searched.lock().contains_key(&key) || queue.backlog_age() >= OVERDUE_AGE;
+                let started = Instant::now();
                 let result = self.background_step(key, content).await;
                 self.record_outcome(key, content, &result);
-                let ratio = match searched.contains(&key) {
-                    true => SEARCHED_PAUSE_PER_WORK,
-                    false => PAUSE_PER_WORK,
-                };
-                self.pause(activity, (started.elapsed() * ratio).min(PAUSE_MAX)).await;
+                let ratio = if is_urgent { URGENT_PAUSE_PER_WORK } else { PAUSE_PER_WORK };
+                activity.pause((started.elapsed() * ratio).min(PAUSE_MAX)).await;
                 if result.is_err() {
-                    sleep(QUIET_TIME).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
         })
@@ -119,7 +128,7 @@ impl WordIndex {
             if let Some(memory) = pool.try_reserve(memory_use, ResourceOwner::Server, bytes) {
                 return Ok(memory);
             }
-            sleep(QUIET_TIME).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(io::ErrorKind::OutOfMemory.into())
     }
@@ -143,13 +152,33 @@ impl WordIndex {
             }
         }
     }
+}
 
-    /// Waits while the host's activity counter advances from `seen`, for at most `limit`.
-    pub(crate) async fn pause(&self, mut seen: u64, limit: Duration) {
-        let started = Instant::now();
-        while self.0.host.activity() != seen && started.elapsed() < limit {
-            seen = self.0.host.activity();
-            sleep(QUIET_TIME.min(limit)).await;
+/// Tells a busy node from an idle one, by sampling the host's activity counter.
+pub(crate) struct ActivityMonitor<'a> {
+    host: &'a dyn IndexHost,
+    seen: u64,
+    busy_until: Instant,
+}
+
+impl<'a> ActivityMonitor<'a> {
+    pub(crate) fn new(host: &'a dyn IndexHost) -> Self {
+        ActivityMonitor { host, seen: host.activity(), busy_until: Instant::now() }
+    }
+
+    /// Waits until the node is idle, for at most `limit`.
+    pub(crate) async fn pause(&mut self, limit: Duration) {
+        let end = Instant::now() + limit;
+        while self.is_busy() && Instant::now() < end {
+            sleep_until(end.min(Instant::now() + POLL_INTERVAL)).await;
         }
+    }
+
+    fn is_busy(&mut self) -> bool {
+        let (activity, now) = (self.host.activity(), Instant::now());
+        if activity != self.seen {
+            (self.seen, self.busy_until) = (activity, now + QUIET_TIME);
+        }
+        now < self.busy_until
     }
 }

@@ -30,7 +30,8 @@ pub(crate) struct WorkQueue {
 struct State {
     due: BTreeMap<AccountKey, Instant>,
     order: BTreeSet<(Instant, AccountKey)>,
-    is_working: bool,
+    /// Time since which the consumer has always found an account due.
+    working_since: Option<Instant>,
 }
 
 impl WorkQueue {
@@ -68,7 +69,12 @@ impl WorkQueue {
     /// Number of accounts, including the one in progress.
     pub(crate) fn backlog(&self) -> usize {
         let state = self.state.lock();
-        state.due.len() + usize::from(state.is_working)
+        state.due.len() + usize::from(state.working_since.is_some())
+    }
+
+    /// Time since the consumer last had nothing to do.
+    pub(crate) fn backlog_age(&self) -> Duration {
+        self.state.lock().working_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
 
@@ -79,9 +85,10 @@ impl State {
         let preferred = preferred.iter().filter_map(|key| Some((*self.due.get(key)?, *key)));
         let preferred = preferred.min().filter(|(due, _)| *due <= now);
         let next = preferred.or(self.order.first().copied());
-        self.is_working = next.is_some_and(|(due, _)| due <= now);
+        let is_due = next.is_some_and(|(due, _)| due <= now);
+        self.working_since = is_due.then_some(self.working_since.unwrap_or(now));
         match next {
-            Some((_, key)) if self.is_working => {
+            Some((_, key)) if is_due => {
                 self.remove(key);
                 Ok(key)
             }

@@ -6,10 +6,15 @@ use mailrook_mailbox::{AccountAdminOperation, AccountOperation};
 use mailrook_search_text::Field;
 use mailrook_store_api::budget::{MemoryUse, ResourceOwner};
 use mailrook_types::{AccountId, ShardId, Uid, UidSet};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 
 use super::rig::{INBOX, Rig, message};
-use crate::{Content, IndexHost, segment::Segment, work_queue::WorkQueue};
+use crate::{
+    Content, IndexHost, indexer::ActivityMonitor, segment::Segment, work_queue::WorkQueue,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -18,6 +23,19 @@ fn start_jobs(rig: &Rig) {
         let index = rig.index.clone();
         tokio::spawn(async move { index.run(content).await });
     }
+}
+
+/// Starts two operations per second, and waits for the first.
+async fn start_light_load(rig: &Rig) -> JoinHandle<()> {
+    let (host, interval) = (rig.host.clone(), Duration::from_millis(500));
+    let load = tokio::spawn(async move {
+        loop {
+            host.activity.fetch_add(1, Relaxed);
+            sleep(interval).await;
+        }
+    });
+    sleep(interval).await;
+    load
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,13 +217,28 @@ fn all_terms(rig: &Rig) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn indexing_pauses_only_on_a_busy_node() {
+async fn indexing_pauses_under_a_light_load_but_not_on_an_idle_node() {
     let rig = Rig::new().await;
-    for is_busy in [false, true] {
-        rig.host.is_busy.store(is_busy, Relaxed);
-        let started = Instant::now();
-        rig.index.pause(u64::MAX, MINUTE).await;
-        assert_eq!(started.elapsed() >= MINUTE, is_busy);
+    let (mut activity, started) = (ActivityMonitor::new(&*rig.host), Instant::now());
+    activity.pause(MINUTE).await;
+    assert_eq!(started.elapsed(), Duration::ZERO);
+    let load = start_light_load(&rig).await;
+    let started = Instant::now();
+    activity.pause(MINUTE).await;
+    assert_eq!(started.elapsed().as_secs(), 60);
+    load.abort();
+    activity.pause(MINUTE).await;
+    assert!(started.elapsed() < MINUTE + Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn backlog_ages_until_nothing_is_due() {
+    let (queue, key) = (WorkQueue::default(), (ShardId(1), AccountId(1)));
+    for (delay, age) in [(0, 0), (0, 60), (0, 120), (1, 0)] {
+        queue.schedule(key, Duration::from_secs(delay));
+        queue.next(&[]).await;
+        assert_eq!(queue.backlog_age().as_secs(), age);
+        sleep(MINUTE).await;
     }
 }
 

@@ -43,11 +43,10 @@ pub(super) struct TestHost {
     /// Shard that has the account. All others are empty.
     pub(super) shard: AtomicU32,
     pub(super) is_full: AtomicBool,
-    pub(super) is_busy: AtomicBool,
     pub(super) is_extractor_broken: AtomicBool,
     pub(super) skips_documents: AtomicBool,
     pub(super) visits: AtomicU64,
-    activity: AtomicU64,
+    pub(super) activity: AtomicU64,
 }
 
 impl IndexHost for TestHost {
@@ -66,7 +65,7 @@ impl IndexHost for TestHost {
     }
 
     fn activity(&self) -> u64 {
-        self.activity.fetch_add(u64::from(self.is_busy.load(Relaxed)), Relaxed)
+        self.activity.load(Relaxed)
     }
 
     fn memory_pool(&self) -> &MemoryPool {
