@@ -23,6 +23,7 @@ use crate::{
     Content, WordIndex,
     account_index::AccountIndex,
     host::{REPLICA_ERROR, blocking, fingerprint},
+    indexer::Step,
     segment::Entry,
     word_index::AccountKey,
 };
@@ -67,8 +68,8 @@ impl ExtractionState {
 type Extracted = Option<(BlobHash, AttachmentTexts)>;
 
 impl WordIndex {
-    /// Extracts and indexes the documents of some messages. Returns false if there were none.
-    pub(crate) async fn extract_batch(&self, key: AccountKey) -> io::Result<bool> {
+    /// Extracts and indexes the documents of some messages.
+    pub(crate) async fn extract_batch(&self, key: AccountKey) -> io::Result<Step> {
         let pending = self.with_account(key, |account| {
             let pending = account.pending(Content::Attachments);
             if !pending.is_empty() {
@@ -78,7 +79,7 @@ impl WordIndex {
         });
         let mut ids = pending.await?;
         if ids.is_empty() {
-            return Ok(false);
+            return Ok(Step::Idle);
         }
         // A document that always makes the extractor fail must not hold up the others.
         let failures = &self.0.extraction.failures;
@@ -92,7 +93,7 @@ impl WordIndex {
                 Err(error) if error.kind() != REPLICA_ERROR => {
                     failures.fetch_add(1, Ordering::Relaxed);
                     if results.is_empty() {
-                        return result.map(|_| true);
+                        return result.map(|_| Step::Unfinished);
                     }
                     break;
                 }
@@ -103,8 +104,11 @@ impl WordIndex {
                 break;
             }
         }
-        self.write(key, move |account| store(account, &results)).await?;
-        Ok(true)
+        self.write(key, move |account| {
+            store(account, &results)?;
+            Ok(Step::after_batch(account, Content::Attachments))
+        })
+        .await
     }
 
     async fn extract_message(

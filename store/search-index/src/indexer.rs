@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     Content, IndexHost, WordIndex, account_index::AccountIndex, host::REPLICA_ERROR,
-    word_index::AccountKey,
+    word_index::AccountKey, work_queue::BUSY_BATCH_DELAY,
 };
 
 /// Memory for a batch or a merge.
@@ -33,11 +33,27 @@ const SEARCHED_TURNS: u32 = PAUSE_PER_WORK / URGENT_PAUSE_PER_WORK;
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
 /// Interval at which a waiting job checks for activity or memory.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Delays before an account is retried, after an error of the index and of its replica.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 const REPLICA_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Outcome of a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// There was nothing to do.
+    Idle,
+    /// A batch took all pending messages. A merge may be due.
+    CaughtUp,
+    Unfinished,
+}
+
+impl Step {
+    pub(crate) fn after_batch(account: &AccountIndex, content: Content) -> Step {
+        if account.pending(content).is_empty() { Step::CaughtUp } else { Step::Unfinished }
+    }
+}
 
 impl WordIndex {
     /// Indexes one kind of content, one step for each account in turn. Never returns.
@@ -48,7 +64,7 @@ impl WordIndex {
             for turn in (0..=SEARCHED_TURNS).cycle() {
                 let searched: Vec<AccountKey> = self.0.searched.lock().keys().copied().collect();
                 let preferred: &[AccountKey] = if turn < SEARCHED_TURNS { &searched } else { &[] };
-                let key = queue.next(preferred).await;
+                let key = queue.next(preferred, || activity.is_busy()).await;
                 let is_urgent =
                     self.0.searched.lock().contains_key(&key) || queue.backlog_age() >= OVERDUE_AGE;
                 let started = Instant::now();
@@ -63,14 +79,14 @@ impl WordIndex {
         })
     }
 
-    /// Returns true if there may be more to do.
+    /// Merges some segments, or else indexes one batch.
     pub(crate) async fn background_step(
         &self,
         key: AccountKey,
         content: Content,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Step> {
         if !self.0.epochs.lock().contains_key(&key.0) {
-            return Ok(false);
+            return Ok(Step::Idle);
         }
         let has_merged = self
             .write(key, move |account| {
@@ -81,21 +97,23 @@ impl WordIndex {
                 Ok(has_merged)
             })
             .await?;
-        Ok(has_merged || self.index_step(key, content).await?)
+        if has_merged { Ok(Step::Unfinished) } else { self.index_step(key, content).await }
     }
 
-    /// Indexes one batch. Returns false if there was nothing to do.
-    pub(crate) async fn index_step(&self, key: AccountKey, content: Content) -> io::Result<bool> {
+    /// Indexes one batch.
+    pub(crate) async fn index_step(&self, key: AccountKey, content: Content) -> io::Result<Step> {
         if content == Content::Attachments {
             return self.extract_batch(key).await;
         }
         let step = self.write(key, |account| {
-            let has_work = !account.pending(Content::Words).is_empty();
-            Ok((has_work, account.index_words()?))
+            if account.pending(Content::Words).is_empty() {
+                return Ok((0, Step::Idle));
+            }
+            Ok((account.index_words()?, Step::after_batch(account, Content::Words)))
         });
-        let (has_work, count) = step.await?;
+        let (count, step) = step.await?;
         self.0.indexed_messages.fetch_add(count, Ordering::Relaxed);
-        Ok(has_work)
+        Ok(step)
     }
 
     /// Like [`WordIndex::with_account`], with the memory to write a segment.
@@ -133,14 +151,16 @@ impl WordIndex {
         Err(io::ErrorKind::OutOfMemory.into())
     }
 
-    fn record_outcome(&self, key: AccountKey, content: Content, result: &io::Result<bool>) {
+    fn record_outcome(&self, key: AccountKey, content: Content, result: &io::Result<Step>) {
         let queue = &self.0.queues[content as usize];
         let mut failures = self.0.failures[content as usize].lock();
         let is_first = failures.is_empty();
         let since = failures.remove(&key).map_or_else(Instant::now, |(since, _)| since);
         match result {
-            Ok(false) => {}
-            Ok(true) => queue.schedule(key, Duration::ZERO),
+            Ok(Step::Idle) => {}
+            // An immediate step would give each message that arrives meanwhile its own segment.
+            Ok(Step::CaughtUp) => queue.schedule_by_load(key, Duration::ZERO, BUSY_BATCH_DELAY),
+            Ok(Step::Unfinished) => queue.schedule(key, Duration::ZERO),
             // A replica reports its own problems.
             Err(error) if error.kind() == REPLICA_ERROR => queue.schedule(key, REPLICA_RETRY_DELAY),
             Err(error) => {

@@ -17,6 +17,7 @@ use crate::{
     Content, WordIndex,
     account_index::{AccountIndex, Comparison},
     host::blocking,
+    indexer::Step,
     word_index::AccountKey,
 };
 
@@ -95,11 +96,15 @@ impl WordIndex {
         for content in Content::ALL {
             while Instant::now() < deadline {
                 let step = timeout_at(deadline, self.index_step(key, content)).await;
-                if !matches!(step, Ok(Ok(true))) {
+                if !matches!(step, Ok(Ok(Step::CaughtUp | Step::Unfinished))) {
                     break;
                 }
                 // Merging is left to the background.
                 self.0.queues[content as usize].add(key);
+            }
+            if Instant::now() >= deadline {
+                // The rest does not wait for more mail.
+                self.0.queues[content as usize].schedule(key, Duration::ZERO);
             }
         }
     }

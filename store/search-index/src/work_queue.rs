@@ -8,16 +8,14 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
-use crate::word_index::AccountKey;
+use crate::{indexer::POLL_INTERVAL, word_index::AccountKey};
 
-/// Time for which an account's changes are collected into one batch. It grows with the number of
-/// waiting accounts, so that a busy node writes fewer files.
-const BATCH_DELAY_MIN: Duration = Duration::from_secs(5);
-const BATCH_DELAY_MAX: Duration = Duration::from_secs(60);
-const BATCH_DELAY_PER_ACCOUNT: Duration = Duration::from_millis(20);
+/// Time for which an account's new mail is collected into one batch, on an idle and on a busy node.
+const IDLE_BATCH_DELAY: Duration = Duration::from_secs(4);
+pub(crate) const BUSY_BATCH_DELAY: Duration = Duration::from_secs(60);
 
 /// Queue with one consumer. It holds each account at most once.
 #[derive(Default)]
@@ -26,10 +24,11 @@ pub(crate) struct WorkQueue {
     added: Notify,
 }
 
+/// The arrays have one element for an idle node, and one for a busy node.
 #[derive(Default)]
 struct State {
-    due: BTreeMap<AccountKey, Instant>,
-    order: BTreeSet<(Instant, AccountKey)>,
+    due: BTreeMap<AccountKey, [Instant; 2]>,
+    order: [BTreeSet<(Instant, AccountKey)>; 2],
     /// Time since which the consumer has always found an account due.
     working_since: Option<Instant>,
 }
@@ -37,29 +36,40 @@ struct State {
 impl WorkQueue {
     /// Queues an account after the batching delay, unless it is queued.
     pub(crate) fn add(&self, key: AccountKey) {
-        let state = self.state.lock();
-        if !state.due.contains_key(&key) {
-            let delay = BATCH_DELAY_MIN + BATCH_DELAY_PER_ACCOUNT * state.due.len() as u32;
-            drop(state);
-            self.schedule(key, delay.min(BATCH_DELAY_MAX));
+        if !self.state.lock().due.contains_key(&key) {
+            self.schedule_by_load(key, IDLE_BATCH_DELAY, BUSY_BATCH_DELAY);
         }
     }
 
     /// Sets the time at which an account is due.
     pub(crate) fn schedule(&self, key: AccountKey, delay: Duration) {
-        let (mut state, due) = (self.state.lock(), Instant::now() + delay);
+        self.schedule_by_load(key, delay, delay);
+    }
+
+    /// Sets the times at which an account is due on an idle and on a busy node.
+    pub(crate) fn schedule_by_load(&self, key: AccountKey, idle: Duration, busy: Duration) {
+        let (mut state, due) =
+            (self.state.lock(), [idle, busy].map(|delay| Instant::now() + delay));
         state.remove(key);
         state.due.insert(key, due);
-        state.order.insert((due, key));
+        for (order, due) in state.order.iter_mut().zip(due) {
+            order.insert((due, key));
+        }
         self.added.notify_one();
     }
 
     /// Waits for the next account. Those in `preferred` go first, if they are due.
-    pub(crate) async fn next(&self, preferred: &[AccountKey]) -> AccountKey {
+    pub(crate) async fn next(
+        &self,
+        preferred: &[AccountKey],
+        mut is_busy: impl FnMut() -> bool,
+    ) -> AccountKey {
         loop {
-            let taken = self.state.lock().take(preferred);
+            let is_busy = is_busy();
+            let taken = self.state.lock().take(preferred, usize::from(is_busy));
             match taken {
                 Ok(key) => return key,
+                Err(Some(_)) if is_busy => sleep(POLL_INTERVAL).await,
                 Err(Some(due)) => timeout_at(due, self.added.notified()).await.unwrap_or(()),
                 Err(None) => self.added.notified().await,
             }
@@ -80,11 +90,15 @@ impl WorkQueue {
 
 impl State {
     /// Takes an account, or returns the time at which one is due.
-    fn take(&mut self, preferred: &[AccountKey]) -> Result<AccountKey, Option<Instant>> {
+    fn take(
+        &mut self,
+        preferred: &[AccountKey],
+        load: usize,
+    ) -> Result<AccountKey, Option<Instant>> {
         let now = Instant::now();
-        let preferred = preferred.iter().filter_map(|key| Some((*self.due.get(key)?, *key)));
+        let preferred = preferred.iter().filter_map(|key| Some((self.due.get(key)?[load], *key)));
         let preferred = preferred.min().filter(|(due, _)| *due <= now);
-        let next = preferred.or(self.order.first().copied());
+        let next = preferred.or(self.order[load].first().copied());
         let is_due = next.is_some_and(|(due, _)| due <= now);
         self.working_since = is_due.then_some(self.working_since.unwrap_or(now));
         match next {
@@ -98,7 +112,9 @@ impl State {
 
     fn remove(&mut self, key: AccountKey) {
         if let Some(due) = self.due.remove(&key) {
-            self.order.remove(&(due, key));
+            for (order, due) in self.order.iter_mut().zip(due) {
+                order.remove(&(due, key));
+            }
         }
     }
 }

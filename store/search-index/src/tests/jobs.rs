@@ -236,7 +236,7 @@ async fn backlog_ages_until_nothing_is_due() {
     let (queue, key) = (WorkQueue::default(), (ShardId(1), AccountId(1)));
     for (delay, age) in [(0, 0), (0, 60), (0, 120), (1, 0)] {
         queue.schedule(key, Duration::from_secs(delay));
-        queue.next(&[]).await;
+        queue.next(&[], || false).await;
         assert_eq!(queue.backlog_age().as_secs(), age);
         sleep(MINUTE).await;
     }
@@ -250,10 +250,10 @@ async fn accounts_take_turns_after_the_searched_ones() {
         queue.add(key);
     }
     sleep(MINUTE).await;
-    assert_eq!(queue.next(&[searched]).await, searched);
-    assert_eq!(queue.next(&[]).await, first);
+    assert_eq!(queue.next(&[searched], || false).await, searched);
+    assert_eq!(queue.next(&[], || false).await, first);
     queue.schedule(first, Duration::ZERO);
-    assert_eq!(queue.next(&[]).await, second);
+    assert_eq!(queue.next(&[], || false).await, second);
 }
 
 #[tokio::test(start_paused = true)]
@@ -283,4 +283,28 @@ async fn text_is_indexed_without_reading_the_attachment_between_its_parts() {
     rig.settle().await;
     let found = rig.find("needle thread thimble", false).await;
     assert_eq!([0, 1, 2].map(|keyword| found.decide(keyword, id)), [Some(true); 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_node_indexes_a_minute_of_mail_at_a_time() {
+    let mut rig = Rig::new().await;
+    start_jobs(&rig);
+    start_light_load(&rig).await;
+    for _ in 0..10 {
+        rig.append(&message("hay", None));
+        sleep(Duration::from_secs(10)).await;
+    }
+    assert_eq!(rig.index.status().indexed_messages, 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_node_finds_new_mail_and_its_documents_at_once() {
+    let mut rig = Rig::new().await;
+    start_jobs(&rig);
+    start_light_load(&rig).await;
+    let id = rig.append(&message("needle", Some("thread")));
+    let uncovered = rig.find("needle", false).await;
+    assert_eq!((uncovered.decide(0, id), uncovered.backlog), (None, 1));
+    let found = rig.find("needle thread", true).await;
+    assert_eq!([0, 1].map(|keyword| found.decide(keyword, id)), [Some(true); 2]);
 }

@@ -30,7 +30,8 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::{
-    Content, IndexHost, WordIndex, account_index::numbered_entries, word_index::AccountKey,
+    Content, IndexHost, WordIndex, account_index::numbered_entries, indexer::Step,
+    word_index::AccountKey,
 };
 
 pub(super) const ACCOUNT: AccountId = AccountId(1);
@@ -225,7 +226,7 @@ impl Rig {
     /// Does all background work.
     pub(super) async fn settle(&self) {
         for content in Content::ALL {
-            while self.index.background_step(self.key(), content).await.unwrap() {}
+            while self.index.background_step(self.key(), content).await.unwrap() != Step::Idle {}
         }
     }
 
