@@ -32,7 +32,7 @@ use super::RunningServer;
 
 const DIRECTORY: &str = "words";
 
-/// Interval between checks for replicas that were added, restarted or removed.
+/// Interval between checks for new mail, and for replicas that were added, restarted or removed.
 const REPLICA_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// First and longest delay before the accounts of an unreadable replica are listed again.
@@ -134,6 +134,7 @@ impl NodeWordIndex {
                     known.remove(&shard);
                 }
             }
+            self.index.check_changes().await;
             sleep(REPLICA_CHECK_INTERVAL).await;
         }
     }

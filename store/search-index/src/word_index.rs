@@ -1,8 +1,8 @@
 //! State that lookups, indexing and erasure share.
 
 use std::{
-    collections::BTreeMap,
-    io,
+    collections::{BTreeMap, BTreeSet},
+    io, mem,
     path::PathBuf,
     sync::{
         Arc,
@@ -12,7 +12,7 @@ use std::{
 };
 
 use mailrook_cache::{Cache, EvictionPolicy};
-use mailrook_mailbox::stored_messages;
+use mailrook_mailbox::stored_messages::{self, MessageCounters};
 use mailrook_sizing::MemoryShare;
 use mailrook_types::{AccountId, ShardId};
 use parking_lot::Mutex;
@@ -61,6 +61,10 @@ pub(crate) struct Shared {
     pub(crate) epochs: Mutex<BTreeMap<ShardId, u64>>,
     next_epoch: AtomicU64,
     sizes: Mutex<BTreeMap<AccountKey, [u64; 2]>>,
+    /// Accounts that changed since the last check, in any way.
+    changed: Mutex<BTreeSet<AccountKey>>,
+    /// Epoch and counters of each account at its last check.
+    checked: Mutex<BTreeMap<AccountKey, (u64, MessageCounters)>>,
     pub(crate) queues: [WorkQueue; 2],
     pub(crate) failures: [Mutex<Failures>; 2],
     /// Accounts that were searched with a backlog, and the time until which searches wait for it.
@@ -74,7 +78,7 @@ pub(crate) struct Shared {
 /// Progress and size of a [`WordIndex`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexStatus {
-    /// Accounts that await indexing, plus those that await extraction.
+    /// Accounts that await a check or indexing, plus those that await extraction.
     pub backlog: usize,
     /// Size of the files, in the order of [`Content::ALL`].
     pub bytes: [u64; 2],
@@ -101,6 +105,8 @@ impl WordIndex {
             epochs: Mutex::default(),
             next_epoch: AtomicU64::new(1),
             sizes: Mutex::default(),
+            changed: Mutex::default(),
+            checked: Mutex::default(),
             queues: Default::default(),
             failures: Default::default(),
             searched: Mutex::default(),
@@ -111,9 +117,37 @@ impl WordIndex {
         }))
     }
 
-    /// Queues an account that has changed.
+    /// Notes a changed account for [`WordIndex::check_changes`].
     pub fn note_change(&self, shard: ShardId, account: AccountId) {
-        self.0.queues[Content::Words as usize].add((shard, account));
+        self.0.changed.lock().insert((shard, account));
+    }
+
+    /// Queues the changed accounts that gained or lost messages. Call it every few seconds.
+    pub async fn check_changes(&self) {
+        let changed = mem::take(&mut *self.0.changed.lock());
+        if changed.is_empty() {
+            return;
+        }
+        let index = self.clone();
+        let check = blocking(move || {
+            for key in changed.into_iter().filter(|key| index.has_new_counters(*key)) {
+                index.0.queues[Content::Words as usize].add(key);
+            }
+            Ok(())
+        });
+        // It fails only if the runtime stops.
+        let _ = check.await;
+    }
+
+    /// Also true if the account is gone or unreadable, which its indexing step deals with.
+    fn has_new_counters(&self, key: AccountKey) -> bool {
+        let epoch = self.0.epochs.lock().get(&key.0).copied();
+        let counters = self.replica(key.0).read(|view| stored_messages::counters(view, key.1));
+        let Some(state) = epoch.zip(counters.ok().flatten()) else {
+            self.0.checked.lock().remove(&key);
+            return true;
+        };
+        self.0.checked.lock().insert(key, state) != Some(state)
     }
 
     /// Compares all accounts of a replica with their files again, in the background or at their
@@ -127,7 +161,7 @@ impl WordIndex {
             // Indexing reports a directory that cannot be read.
             accounts.extend(index.accounts_on_disk(shard).unwrap_or_default());
             for account in accounts {
-                index.note_change(shard, account);
+                index.0.queues[Content::Words as usize].add((shard, account));
             }
             Ok(())
         })
@@ -148,6 +182,7 @@ impl WordIndex {
             drop(lock.blocking_lock());
         }
         self.0.sizes.lock().retain(|key, _| key.0 != shard);
+        self.0.checked.lock().retain(|key, _| key.0 != shard);
         self.0.searched.lock().retain(|key, _| key.0 != shard);
         remove_dir(&self.shard_dir(shard))
     }
@@ -158,9 +193,10 @@ impl WordIndex {
             let (since, cause) = failures.lock().values().min().cloned()?;
             (since.elapsed() >= FAILURE_GRACE).then_some(cause)
         });
+        let unchecked = self.0.changed.lock().len();
         let sizes = self.0.sizes.lock();
         IndexStatus {
-            backlog: self.0.queues.iter().map(WorkQueue::backlog).sum(),
+            backlog: unchecked + self.0.queues.iter().map(WorkQueue::backlog).sum::<usize>(),
             bytes: std::array::from_fn(|at| sizes.values().map(|bytes| bytes[at]).sum()),
             indexed_messages: self.0.indexed_messages.load(Ordering::Relaxed),
             failure,
@@ -254,7 +290,7 @@ impl WordIndex {
             }
         }
         if account.comparison == Comparison::Due {
-            self.note_change(key.0, key.1);
+            self.0.queues[Content::Words as usize].add(key);
         }
         if is_complete {
             self.0.searched.lock().remove(&key);

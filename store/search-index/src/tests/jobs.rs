@@ -2,13 +2,13 @@
 
 use std::{fs, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use mailrook_mailbox::{AccountAdminOperation, AccountOperation};
+use mailrook_mailbox::{AccountAdminOperation, AccountOperation, FlagUpdate};
 use mailrook_search_text::Field;
 use mailrook_store_api::budget::{MemoryUse, ResourceOwner};
-use mailrook_types::{AccountId, ShardId, Uid, UidSet};
+use mailrook_types::{AccountId, Flags, ShardId, SystemFlags, Uid, UidSet};
 use tokio::{
     task::JoinHandle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::rig::{INBOX, Rig, message};
@@ -23,6 +23,13 @@ fn start_jobs(rig: &Rig) {
         let index = rig.index.clone();
         tokio::spawn(async move { index.run(content).await });
     }
+    let index = rig.index.clone();
+    tokio::spawn(async move {
+        loop {
+            index.check_changes().await;
+            sleep(Duration::from_secs(2)).await;
+        }
+    });
 }
 
 /// Starts two operations per second, and waits for the first.
@@ -307,4 +314,29 @@ async fn busy_node_finds_new_mail_and_its_documents_at_once() {
     assert_eq!((uncovered.decide(0, id), uncovered.backlog), (None, 1));
     let found = rig.find("needle thread", true).await;
     assert_eq!([0, 1].map(|keyword| found.decide(keyword, id)), [Some(true); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_new_or_removed_mail_queues_an_account() {
+    async fn is_queued(rig: &Rig) -> bool {
+        rig.index.check_changes().await;
+        let queue = &rig.index.0.queues[Content::Words as usize];
+        timeout(MINUTE, queue.next(&[], || false)).await.is_ok()
+    }
+    let mut rig = Rig::new().await;
+    assert!(is_queued(&rig).await);
+    rig.append(&message("hay", None));
+    assert!(is_queued(&rig).await);
+    let uids = UidSet::from_range(Uid::MIN..=Uid::MIN);
+    let (update, flags) = (FlagUpdate::Add, Flags::system(SystemFlags::SEEN));
+    rig.change(AccountOperation::StoreFlags {
+        mailbox: INBOX,
+        uids,
+        unchanged_since: None,
+        update,
+        flags,
+    });
+    assert!(!is_queued(&rig).await);
+    rig.change(AccountOperation::Account(AccountAdminOperation::Delete));
+    assert!(is_queued(&rig).await);
 }
