@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use mailrook_supervisor::meter_blocking;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
 
@@ -53,9 +54,9 @@ impl BackupWorkers {
     ) -> Result<ArchivedLog, TaskError> {
         if node == self.own_id {
             let (worker, job) = (Arc::clone(&self.own), job.clone());
-            let archived =
-                tokio::task::spawn_blocking(move || worker.archive_log(&job, shard, after, until));
-            return archived.await?;
+            let archive = move || worker.archive_log(&job, shard, after, until);
+            return tokio::task::spawn_blocking(|| meter_blocking("backup-archive", archive))
+                .await?;
         }
         let call = peers::archive_log(job, shard, after, until);
         Ok(peers::send(&self.network, node, call).await?)

@@ -61,6 +61,7 @@ impl Pacer {
     pub fn charge_thread(&self) {
         let total = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let used = total.saturating_sub(CHARGED.replace(total));
+        mailrook_supervisor::record_cpu_time("backup-read", used);
         self.0.lock().charge(Instant::now(), used);
     }
 

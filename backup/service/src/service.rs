@@ -23,7 +23,7 @@ use mailrook_cluster::RaftRole;
 use mailrook_config::{BackupConfig, Config};
 use mailrook_control::{PeerCallError, PeerService, PeerServices};
 use mailrook_net::ShutdownSignal;
-use mailrook_supervisor::catch_panic;
+use mailrook_supervisor::{catch_panic, meter_blocking};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::{Mutex, RwLock};
 use tracing::{info, warn};
@@ -530,8 +530,8 @@ impl BackupService {
                 guard.check_all(&groups).await?;
             }
             let job = job.clone();
-            tokio::task::spawn_blocking(move || repository_tasks::prune(&job, &config, is_dry))
-                .await?
+            let prune = move || repository_tasks::prune(&job, &config, is_dry);
+            tokio::task::spawn_blocking(|| meter_blocking("backup-prune", prune)).await?
         };
         let pruned: Result<BackupPruned, TaskError> = prune.await;
         // The archive reports a rollback. A record of it would outlast the change of repository.

@@ -10,6 +10,7 @@
 //! *Architecture Invariant:* this crate knows no specific job and no cluster; the caller decides
 //! which node leads.
 
+mod cpu_time;
 mod restart;
 mod schedule;
 mod shutdown;
@@ -18,6 +19,7 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 
+pub use cpu_time::{cpu_times, meter, meter_blocking, record_cpu_time, spawn_blocking};
 pub use restart::{catch_panic, supervise, supervise_blocking};
 pub use schedule::Schedule;
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use crate::{
-    JobProblem, Schedule, ShutdownSignal, catch_panic, record_result,
+    JobProblem, Schedule, ShutdownSignal, catch_panic, meter, record_result,
     restart::{RESTART, restart_delay},
     status::{record_crash, resolve, update},
 };
@@ -126,7 +126,8 @@ impl Supervisor {
             let mut backoff = RESTART;
             loop {
                 let started = Instant::now();
-                let returned = catch_panic(name, async { job.run(shutdown.clone()).await }).await;
+                let run = async { job.run(shutdown.clone()).await };
+                let returned = meter(name, catch_panic(name, run)).await;
                 if shutdown.is_requested() {
                     return;
                 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use mailrook_filter_tokens::TokenHash;
 use mailrook_store_api::StoreError;
+use mailrook_supervisor::meter_blocking;
 use mailrook_types::Timestamp;
 use rand::random;
 
@@ -80,8 +81,8 @@ impl ModelCopy {
     async fn compact(&self, position: &mut JournalPosition) -> Result<(), StoreError> {
         let counts = self.counts.read().clone();
         let (tokens_max, round) = (self.scope.tokens_max(), position.root.rewrite_count);
-        let prepared =
-            tokio::task::spawn_blocking(move || prepare_snapshot(counts, tokens_max, round)).await;
+        let prepare = move || prepare_snapshot(counts, tokens_max, round);
+        let prepared = tokio::task::spawn_blocking(|| meter_blocking("spam-model", prepare)).await;
         let prepared = prepared.map_err(|error| StoreError::Internal(error.to_string()))?;
         let pages: Vec<_> = prepared.tokens.chunks(PAGE_TOKENS).collect();
         let snapshot = random();

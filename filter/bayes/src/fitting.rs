@@ -118,7 +118,7 @@ impl ModelCopy {
         let is_personal = self.scope != ModelScope::Site;
         let fitted = tokio::task::spawn_blocking(move || {
             let _turn = is_personal.then(|| PERSONAL_FIT.lock());
-            Regression::fit(&samples)
+            mailrook_supervisor::meter_blocking("spam-model", || Regression::fit(&samples))
         })
         .await;
         let mut state = self.fitting.state.write();

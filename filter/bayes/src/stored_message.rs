@@ -136,7 +136,8 @@ pub(crate) fn by_mailbox(locations: &[Location]) -> BTreeMap<MailboxId, UidSet> 
 
 pub(crate) async fn tokenize(content: Arc<[u8]>) -> Result<MessageTokens, StoreError> {
     // Tokenising a long message takes milliseconds, so use a blocking thread.
-    let tokens = tokio::task::spawn_blocking(move || MessageTokens::from_message(&content)).await;
+    let tokens =
+        mailrook_supervisor::spawn_blocking(move || MessageTokens::from_message(&content)).await;
     tokens.map_err(|error| StoreError::Internal(error.to_string()))
 }
 

@@ -15,6 +15,7 @@ mod browser_logins;
 mod clock;
 mod cluster_links;
 mod console;
+mod cpu_metrics;
 mod early_listeners;
 mod failed_logins;
 mod file_watch;

@@ -230,6 +230,7 @@ impl RunningServer {
         }
         failed_logins::add_figures(page, &self.throttle);
         mailrook_health::add_job_metrics(page, &mailrook_supervisor::job_statuses());
+        super::cpu_metrics::add_cpu_metrics(page);
         mailrook_health::add_trace_metrics(page, &self.tracer, &self.audit_log);
         if let Some(filter) = &self.filter {
             filter::add_figures(page, filter);

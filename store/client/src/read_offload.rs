@@ -12,7 +12,7 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole, simulation};
 use mailrook_kv::{CostLimitedView, ReadView};
 use mailrook_mailbox::ShardQuery;
-use tokio::{sync::Semaphore, task, time::timeout};
+use tokio::{sync::Semaphore, time::timeout};
 
 /// Maximum cost of a read on a thread that serves sockets, in scanned records. `examples/reads.rs`
 /// measures, unoptimised and on two busy cores: 17 µs for a read of one message, 1.1 µs for each
@@ -154,7 +154,7 @@ pub(crate) fn start<T: Send + 'static>(
     if simulation::is_active() {
         return std::future::ready(reading()).boxed();
     }
-    let joined = task::spawn_blocking(reading).map(|joined| match joined {
+    let joined = mailrook_supervisor::spawn_blocking(reading).map(|joined| match joined {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime is shutting down.

@@ -78,7 +78,7 @@ pub async fn run_blocking<T: Send + 'static>(
         return Ok(run());
     }
     let permit = BLOCKING_THREADS.acquire().await.map_err(io::Error::other)?;
-    let running = tokio::task::spawn_blocking(move || {
+    let running = mailrook_supervisor::spawn_blocking(move || {
         let _permit = permit;
         run()
     });

@@ -123,7 +123,7 @@ pub(crate) fn fingerprint(hash: &BlobHash) -> [u8; 8] {
 pub(crate) async fn blocking<T: Send + 'static>(
     run: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(run).await?
+    mailrook_supervisor::spawn_blocking(run).await?
 }
 
 fn replica_error(cause: impl ToString) -> io::Error {

@@ -36,7 +36,7 @@ impl MemoryCgroups {
     /// Creates `count` cgroups. The error says what this needs.
     pub fn new(count: usize, limit_bytes: u64) -> io::Result<Self> {
         let limit = limit_bytes.to_string();
-        let set_limit = |group: &Path, is_v2: bool| {
+        let set_limit = |group: &Path, is_v2: bool| -> io::Result<()> {
             let (memory_file, swap_file, swap_limit) = if is_v2 {
                 ("memory.max", "memory.swap.max", "0")
             } else {

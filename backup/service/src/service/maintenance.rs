@@ -8,7 +8,7 @@ use std::{
 };
 
 use mailrook_config::BackupConfig;
-use mailrook_supervisor::catch_panic;
+use mailrook_supervisor::{catch_panic, meter_blocking};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -234,7 +234,8 @@ impl BackupService {
         // Use a dedicated thread, because its priority cannot be raised again.
         let thread = std::thread::Builder::new().name("backup-verify".to_owned());
         // A closed channel means that the server has stopped.
-        let spawned = thread.spawn(move || drop(ended.send(repository_tasks::verify(&job))));
+        let verify = move || meter_blocking("backup-verify", || repository_tasks::verify(&job));
+        let spawned = thread.spawn(move || drop(ended.send(verify())));
         let mut verified = match spawned {
             Ok(_) => end.await.unwrap_or(Err(TaskError::Panicked)),
             Err(error) => Err(TaskError::Internal(error.to_string())),

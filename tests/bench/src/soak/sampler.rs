@@ -14,7 +14,7 @@ use crate::storage::allocated_bytes;
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Start of a job's line on the metrics page. Releases up to 0.4.0 have none.
-const JOB_CPU_PREFIX: &str = "mailrook_background_cpu_seconds_total{kind=\"";
+const JOB_CPU_PREFIX: &str = "mailrook_background_cpu_seconds_total{name=\"";
 
 /// CPU seconds by kind of background job.
 type JobSeconds = BTreeMap<String, f64>;
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn job_seconds_are_read_from_the_counter_and_empty_without_it() {
-        let page = "mailrook_ready 1\nmailrook_background_cpu_seconds_total{kind=\"scrub\"} 1.5\n";
+        let page = "mailrook_ready 1\nmailrook_background_cpu_seconds_total{name=\"scrub\"} 1.5\n";
         assert_eq!(parse_job_seconds(page), JobSeconds::from([("scrub".to_owned(), 1.5)]));
         assert!(parse_job_seconds("mailrook_ready 1\n").is_empty());
     }
