@@ -2,10 +2,10 @@
 
 use std::{fs, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use mailrook_mailbox::{AccountAdminOperation, AccountOperation, FlagUpdate};
+use mailrook_mailbox::{AccountAdminOperation, AccountOperation};
 use mailrook_search_text::Field;
 use mailrook_store_api::budget::{MemoryUse, ResourceOwner};
-use mailrook_types::{AccountId, Flags, ShardId, SystemFlags, Uid, UidSet};
+use mailrook_types::{AccountId, FlagUpdate, Flags, ShardId, SystemFlags, Uid, UidSet};
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep, timeout},
