@@ -12,7 +12,7 @@ use mailrook_types::{AccountId, MailboxName, TrainingLabel, Uid};
 use crate::{
     TrainingSample,
     action_queue::{ActionKind, QueuedAction},
-    kept_mail::sample,
+    kept_mail::{charge, sample},
     rows::expiry,
     sender_ham::SenderKey,
     stored_message::{Location, StoredMessage, find_messages, is_automatic_reply},
@@ -138,7 +138,8 @@ impl TrainerState {
         arrivals: Vec<(SenderKey, TrainingSample)>,
     ) -> Result<(), StoreError> {
         let added = self.model.add_arrivals(account, arrivals).await?;
-        self.kept_mail.charge_daily_room(account, added as i64).await
+        let count = (added > 0).then(|| charge(account, added as i64));
+        Change::apply_all(&*self.model.shared, Vec::from_iter(count)).await.map(drop)
     }
 
     async fn read_arrivals(

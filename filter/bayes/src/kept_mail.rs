@@ -205,14 +205,6 @@ impl KeptMail {
         Ok(CANDIDATES_PER_DAY_MAX - used.unwrap_or(0))
     }
 
-    pub(crate) async fn charge_daily_room(
-        &self,
-        account: AccountId,
-        added: i64,
-    ) -> Result<(), StoreError> {
-        self.write(Vec::from_iter((added > 0).then(|| charge(account, added)))).await
-    }
-
     /// Admits staged messages, and runs the checks as they become due. Never returns.
     pub(crate) async fn run(&self) {
         tokio::join!(self.run_admissions(), self.run_checks());
@@ -492,7 +484,8 @@ pub(crate) fn sample(
     TrainingSample { message, tokens, label, is_guess: label.is_some() }
 }
 
-fn charge(account: AccountId, added: i64) -> Change<()> {
+/// Builds the change that counts new candidates against the account's daily limit.
+pub(crate) fn charge(account: AccountId, added: i64) -> Change<()> {
     DAILY_COUNTS.add(&daily_key(account), added, expiry(DAY)).ignore_result()
 }
 

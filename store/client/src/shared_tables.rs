@@ -5,15 +5,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    future::ready,
+    iter::zip,
     ops::Range,
     time::Duration,
 };
 
-use futures::{
-    FutureExt, StreamExt, TryStreamExt,
-    future::{join_all, try_join_all},
-    stream,
-};
+use futures::future::{join_all, try_join_all};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_mailbox::{
     CommandRefusal, ShardCommand, SharedTableCommand, SharedTableId, SharedTableOp,
     SharedTableReply, TablePage, TablePageBuilder,
@@ -47,6 +46,7 @@ type TableUpdate = (SharedTableId, Vec<u8>, SharedTableOp);
 
 type KeyValue = (Vec<u8>, Vec<u8>);
 
+type Keys = Vec<Vec<u8>>;
 type Values = Vec<Option<Vec<u8>>>;
 
 impl StoreClient {
@@ -134,44 +134,26 @@ impl StoreClient {
         }
     }
 
-    async fn get_many_now(
-        &self,
-        table: SharedTableId,
-        keys: Vec<Vec<u8>>,
-    ) -> Result<Values, StoreError> {
+    async fn get_many_now(&self, table: SharedTableId, keys: Keys) -> Result<Values, StoreError> {
         let slots = self.slot_map().await?;
-        let mut values = vec![None; keys.len()];
-        let mut by_shard: BTreeMap<ShardId, Vec<(usize, Vec<u8>)>> = BTreeMap::new();
-        for (at, key) in keys.into_iter().enumerate() {
-            let shard = slots.shard_of(slot_of_table_key(table, &key));
-            by_shard.entry(shard).or_default().push((at, key));
+        let mut by_shard: BTreeMap<ShardId, Keys> = BTreeMap::new();
+        for key in keys.iter().filter(|_| self.has_reached(Feature::TableBatchReads)) {
+            let shard = slots.shard_of(slot_of_table_key(table, key));
+            by_shard.entry(shard).or_default().push(key.clone());
         }
-        let (mut reads, mut single_reads) = (Vec::new(), Vec::new());
-        if self.has_reached(Feature::TableBatchReads) {
-            for (&shard, wanted) in &by_shard {
-                let keys = wanted.iter().map(|(_, key)| key.clone()).collect();
-                let call = shard_query::table_get_many(table, keys);
-                reads.push(async move { self.inner.groups.read_shard(shard, &call).await }.boxed());
-            }
+        let mut reads = Vec::new();
+        for (&shard, keys) in &by_shard {
+            let call = shard_query::table_get_many(table, keys.clone());
+            reads.push(async move { self.inner.groups.read_shard(shard, &call).await }.boxed());
         }
-        let mut answers = try_join_all(reads).await?.into_iter();
+        let answers = by_shard.into_values().zip(try_join_all(reads).await?);
+        let found = BTreeMap::from_iter(answers.flat_map(|(keys, values)| zip(keys, values)));
         // Single reads supply the rest, and follow slots that have moved.
-        let mut missing = Vec::new();
-        for wanted in by_shard.into_values() {
-            let mut answer = answers.next().unwrap_or_default().into_iter();
-            for (at, key) in wanted {
-                if let Some(value) = answer.next() {
-                    values[at] = value;
-                } else {
-                    missing.push(at);
-                    single_reads.push(self.get_now(table, key, &[]).boxed());
-                }
-            }
-        }
-        for (at, value) in missing.into_iter().zip(try_join_all(single_reads).await?) {
-            values[at] = value;
-        }
-        Ok(values)
+        let reads = Vec::from_iter(keys.into_iter().map(|key| match found.get(&key) {
+            Some(value) => ready(Ok(value.clone())).boxed(),
+            None => self.get_now(table, key, &[]).boxed(),
+        }));
+        try_join_all(reads).await
     }
 
     async fn scan_now(
@@ -398,7 +380,7 @@ impl SharedTables for StoreClient {
         self.get_now(table, key, &[]).boxed()
     }
 
-    fn get_many(&self, table: SharedTableId, keys: Vec<Vec<u8>>) -> StoreFuture<'_, Values> {
+    fn get_many(&self, table: SharedTableId, keys: Keys) -> StoreFuture<'_, Values> {
         self.get_many_now(table, keys).boxed()
     }
 

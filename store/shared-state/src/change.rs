@@ -70,10 +70,8 @@ impl<R> Change<R> {
         (results.map(|(decoder, reply)| Ok(decoder.decode(reply)?))).collect()
     }
 
-    /// Upper bound of the change's size in a log entry, in bytes.
+    /// Size of the change in a log entry, with 48 bytes for its table, lengths and expiry.
     pub fn size(&self) -> usize {
-        /// Table, lengths, expiry and the like.
-        const OVERHEAD: usize = 48;
         let values = match &self.request.2 {
             SharedTableOp::Put { value, .. } => value.len(),
             SharedTableOp::CompareAndPut { expected, value, .. } => {
@@ -81,7 +79,7 @@ impl<R> Change<R> {
             }
             SharedTableOp::Add { .. } | SharedTableOp::Delete => 0,
         };
-        OVERHEAD + self.request.1.len() + values
+        48 + self.request.1.len() + values
     }
 
     /// Drops the result, so that changes of different kinds fit into one batch.

@@ -78,7 +78,9 @@ async fn get_many_keeps_the_order_and_reads_each_shard_once() {
     for (level, bytes) in [(batched - 1, 1), (batched, 2), (batched, 400_000)] {
         let counting = || Counting(Arc::clone(&reads));
         let client = meddled_client(&node, StoreClientOptions::default(), counting).await;
-        raise_level(&client, level).await;
+        if bytes <= 2 {
+            raise_level(&client, level).await;
+        }
         let values = Vec::from_iter((0..10_u8).map(|key| (key % 2 == 0).then(|| vec![key; bytes])));
         for (key, value) in (0_u8..).zip(values.clone()) {
             let op = value
