@@ -3,11 +3,11 @@
 //! Pipelined commands (RFC 2449 §6.6) that have already arrived share one read of their messages'
 //! details. For a client that retrieves messages one by one in order, the next ones are predicted,
 //! and each command only checks that its message still exists. That check may be
-//! [`StaleReads::AGE_MAX`] old.
+//! [`StaleReads::AGE_MAX`] old, so one query serves several commands.
 
 use std::{num::NonZeroU32, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
-use mailrook_call_context::StaleReads;
+use mailrook_call_context::{SharedBarrier, StaleReads};
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
 use mailrook_read_ahead::BodyReadAhead;
 use mailrook_store_api::{
@@ -29,6 +29,9 @@ const PREDICTED_MAX: u32 = 256;
 /// Number of predicted commands for each message that the client has retrieved in order. This bounds
 /// what is read in vain.
 const PREDICTED_PER_RETRIEVAL: u32 = 4;
+
+/// Maximum number of predicted messages whose existence is checked by one query.
+const CHECKED_MAX: u32 = 64;
 
 /// Time without a RETR or TOP after which predicted commands are dropped, with their memory.
 const PREDICTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,6 +74,8 @@ pub(super) struct Pipeline {
     predicted: Range<u32>,
     /// Time at which the prediction is dropped; `None` without one.
     expires: Option<Instant>,
+    /// Messages that the latest check has found, and the time at which that becomes too old.
+    checked: Option<(UidSet, Instant)>,
 }
 
 impl Pipeline {
@@ -83,7 +88,6 @@ impl Pipeline {
         command: Retrieval,
         input: &[u8],
     ) -> Result<(), StoreError> {
-        let store = &*context.store;
         let number = command.number.get();
         self.in_order = match number.checked_sub(self.latest) {
             Some(step @ (0 | 1)) if self.latest > 0 => self.in_order + step,
@@ -95,14 +99,8 @@ impl Pipeline {
         }
         let mut commands = with_following(command, input);
         let arrived = commands.len();
-        let uid = |command: &Retrieval| Some(maildrop.message(command.number.get())?.uid);
         if arrived == 1 && self.predicted.contains(&number) {
-            let uids: UidSet = uid(&command).into_iter().collect();
-            let found = store.index(account, maildrop.mailbox(), uids.clone(), 1);
-            let found = StaleReads::ImmutableItems.scope(found);
-            if found.await?.is_none_or(|found| found.is_empty()) {
-                self.details.retain(|detail| !uids.contains(detail.uid));
-            }
+            self.check_latest(context, (account, maildrop)).await?;
             self.left = 1;
             self.extend_prediction(context, (account, maildrop), command).await;
             return Ok(());
@@ -116,6 +114,35 @@ impl Pipeline {
         commands.extend(numbers.map(|number| Retrieval { number, ..command }));
         self.add_commands(context, (account, maildrop), &commands).await?;
         (self.left, self.predicted) = (arrived, predicted);
+        Ok(())
+    }
+
+    /// Drops the details of the latest command's message, unless it is known to exist.
+    async fn check_latest(
+        &mut self,
+        context: &MailAccessContext,
+        (account, maildrop): (AccountId, &Maildrop),
+    ) -> Result<(), StoreError> {
+        let uid_of = |number: u32| Some(maildrop.message(number)?.uid);
+        let Some(uid) = uid_of(self.latest) else {
+            return Ok(());
+        };
+        let checked = self.checked.as_ref();
+        if checked.is_some_and(|(found, until)| found.contains(uid) && Instant::now() < *until) {
+            return Ok(());
+        }
+        // Taken first, because the leader may answer only the end of the query.
+        let until = stale_reads_until();
+        let count = until.map_or(1, |_| CHECKED_MAX);
+        let numbers = (self.latest..self.predicted.end).take(count as usize);
+        let uids: UidSet = numbers.filter_map(uid_of).collect();
+        let found = context.store.index(account, maildrop.mailbox(), uids, count);
+        let found = StaleReads::ImmutableItems.scope(found).await?.unwrap_or_default();
+        let found: UidSet = found.iter().map(|entry| entry.uid).collect();
+        if !found.contains(uid) {
+            self.details.retain(|detail| detail.uid != uid);
+        }
+        self.checked = until.map(|until| (found, until));
         Ok(())
     }
 
@@ -212,6 +239,12 @@ impl Pipeline {
     fn free_batch(&mut self) {
         (self.details, self.bodies, self.predicted, self.expires) = Default::default();
     }
+}
+
+/// Time at which the session's last read from the leader becomes too old; `None` if it already is.
+fn stale_reads_until() -> Option<Instant> {
+    let until = SharedBarrier::current()?.last_read()?.as_of + StaleReads::AGE_MAX;
+    (Instant::now() < until).then_some(until)
 }
 
 /// Returns `first`, followed by the complete RETR and TOP commands in `input`.

@@ -167,6 +167,22 @@ async fn retr_in_order_takes_one_barrier_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn predicted_retr_relies_on_an_earlier_check_for_at_most_a_second() {
+    let (front, mut imap) = session_at_level(LEVEL).await;
+    let mut pop3 = Client::pop3(&front).await;
+    for number in 1..=8 {
+        pop3.exchange(&format!("RETR {number}\r\n"), ".\r\n", 1).await;
+    }
+    imap.command("MOVE 9:10 Trash").await;
+    let (output, _) = pop3.exchange("RETR 9\r\n", ".\r\n", 1).await;
+    assert!(output.contains(&small(8)), "{output}");
+    sleep(StaleReads::AGE_MAX).await;
+    let (status, _) = pop3.exchange("RETR 10\r\n", "", 1).await;
+    assert!(status.contains("removed by another client"), "{status}");
+    front.cluster.end();
+}
+
+#[tokio::test(start_paused = true)]
 async fn expunged_message_is_served_for_at_most_a_second() {
     let (front, mut imap) = session_at_level(LEVEL).await;
     let mut other = Client::imap(&front).await;
