@@ -36,6 +36,8 @@ struct Disk {
 struct Counts {
     reads: usize,
     slow_reads: usize,
+    /// True if reads wait only briefly, and never for each other.
+    is_fast: bool,
     /// True if the reads after the probes were not all in flight together.
     has_starved: bool,
 }
@@ -56,6 +58,9 @@ impl Disk {
         self.counts.lock().reads += 1;
         if thread::current().id() == self.test_thread {
             return;
+        }
+        if self.counts.lock().is_fast {
+            return thread::sleep(Duration::from_micros(100));
         }
         thread::sleep(Duration::from_millis(2));
         let mut counts = self.counts.lock();
@@ -118,10 +123,10 @@ async fn store_message(client: &StoreClient, text: &str) -> (AccountId, Arc<Prep
     (account, message)
 }
 
-#[tokio::test]
-async fn long_download_from_a_slow_disk_has_sixteen_reads_in_flight() {
+/// Downloads 400 short ranges, and checks their bytes.
+async fn download_from(disk: &Disk) {
     let dir = tempfile::tempdir().unwrap();
-    let (node, disk) = (open(dir.path()).await, Disk::new());
+    let node = open(dir.path()).await;
     let client = meddled_client(&node, StoreClientOptions::default(), || disk.clone()).await;
     let text = String::from_iter((0..1_000).map(|line| format!("X: {line:05}\r\n")));
     let (account, message) = store_message(&client, &text).await;
@@ -141,6 +146,20 @@ async fn long_download_from_a_slow_disk_has_sixteen_reads_in_flight() {
         let read = reader.read(&client, account, message.hash(), range).await;
         assert_eq!(read.unwrap(), expected);
     }
+}
+
+#[tokio::test]
+async fn long_download_from_a_fast_disk_reads_each_range_once() {
+    let disk = Disk::new();
+    disk.counts.lock().is_fast = true;
+    download_from(&disk).await;
+    assert_eq!(disk.take_reads(), 400);
+}
+
+#[tokio::test]
+async fn long_download_from_a_slow_disk_has_sixteen_reads_in_flight() {
+    let disk = Disk::new();
+    download_from(&disk).await;
     let counts = disk.counts.lock();
     assert!(counts.slow_reads > 300 && !counts.has_starved);
     assert_eq!(counts.reads, 400);
