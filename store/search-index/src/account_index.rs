@@ -23,6 +23,7 @@ use crate::{
     batch::Batch,
     checkpoint::{Checkpoint, MessageKey, NEWEST_MAX},
     host::{Replica, fingerprint},
+    indexer::Step,
     segment::{Content, Entry, Segment},
     segment_writer::SegmentWriter,
 };
@@ -258,6 +259,10 @@ impl AccountIndex {
     /// Missing messages that can be indexed now.
     pub(crate) fn pending(&self, content: Content) -> RoaringTreemap {
         (self.missing(content) & &self.stored) - &self.unreadable
+    }
+
+    pub(crate) fn batch_outcome(&self, content: Content) -> Step {
+        if self.pending(content).is_empty() { Step::CaughtUp } else { Step::Unfinished }
     }
 
     pub(crate) fn backlog(&self) -> u64 {

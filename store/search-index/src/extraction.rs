@@ -104,11 +104,7 @@ impl WordIndex {
                 break;
             }
         }
-        self.write(key, move |account| {
-            store(account, &results)?;
-            Ok(Step::after_batch(account, Content::Attachments))
-        })
-        .await
+        self.write(key, move |account| store(account, &results)).await
     }
 
     async fn extract_message(
@@ -193,10 +189,10 @@ impl WordIndex {
 }
 
 /// Writes a segment, without the messages that were erased or indexed in the meantime.
-fn store(account: &mut AccountIndex, results: &[(u64, io::Result<Extracted>)]) -> io::Result<()> {
+fn store(account: &mut AccountIndex, results: &[(u64, io::Result<Extracted>)]) -> io::Result<Step> {
     let pending = account.pending(Content::Attachments);
     if pending.is_empty() {
-        return Ok(());
+        return Ok(Step::CaughtUp);
     }
     let mut batch = account.new_batch(Content::Attachments)?;
     for (id, result) in results.iter().filter(|(id, _)| pending.contains(*id)) {
@@ -217,7 +213,8 @@ fn store(account: &mut AccountIndex, results: &[(u64, io::Result<Extracted>)]) -
         };
         batch.add(entry, &searched, texts)?;
     }
-    account.add_segment(Content::Attachments, batch.finish()?)
+    account.add_segment(Content::Attachments, batch.finish()?)?;
+    Ok(account.batch_outcome(Content::Attachments))
 }
 
 fn text_bytes(texts: &[(Vec<u32>, String)]) -> usize {

@@ -49,12 +49,6 @@ pub(crate) enum Step {
     Unfinished,
 }
 
-impl Step {
-    pub(crate) fn after_batch(account: &AccountIndex, content: Content) -> Step {
-        if account.pending(content).is_empty() { Step::CaughtUp } else { Step::Unfinished }
-    }
-}
-
 impl WordIndex {
     /// Indexes one kind of content, one step for each account in turn. Never returns.
     pub fn run(&self, content: Content) -> BoxFuture<'_, ()> {
@@ -105,11 +99,9 @@ impl WordIndex {
         if content == Content::Attachments {
             return self.extract_batch(key).await;
         }
-        let step = self.write(key, |account| {
-            if account.pending(Content::Words).is_empty() {
-                return Ok((0, Step::Idle));
-            }
-            Ok((account.index_words()?, Step::after_batch(account, Content::Words)))
+        let step = self.write(key, |account| match account.pending(Content::Words).is_empty() {
+            true => Ok((0, Step::Idle)),
+            false => Ok((account.index_words()?, account.batch_outcome(Content::Words))),
         });
         let (count, step) = step.await?;
         self.0.indexed_messages.fetch_add(count, Ordering::Relaxed);

@@ -48,13 +48,11 @@ impl WorkQueue {
 
     /// Sets the times at which an account is due on an idle and on a busy node.
     pub(crate) fn schedule_by_load(&self, key: AccountKey, idle: Duration, busy: Duration) {
-        let (mut state, due) =
-            (self.state.lock(), [idle, busy].map(|delay| Instant::now() + delay));
+        let (mut state, now) = (self.state.lock(), Instant::now());
         state.remove(key);
-        state.due.insert(key, due);
-        for (order, due) in state.order.iter_mut().zip(due) {
-            order.insert((due, key));
-        }
+        state.due.insert(key, [now + idle, now + busy]);
+        state.order[0].insert((now + idle, key));
+        state.order[1].insert((now + busy, key));
         self.added.notify_one();
     }
 
@@ -90,13 +88,9 @@ impl WorkQueue {
 
 impl State {
     /// Takes an account, or returns the time at which one is due.
-    fn take(
-        &mut self,
-        preferred: &[AccountKey],
-        load: usize,
-    ) -> Result<AccountKey, Option<Instant>> {
+    fn take(&mut self, first: &[AccountKey], load: usize) -> Result<AccountKey, Option<Instant>> {
         let now = Instant::now();
-        let preferred = preferred.iter().filter_map(|key| Some((self.due.get(key)?[load], *key)));
+        let preferred = first.iter().filter_map(|key| Some((self.due.get(key)?[load], *key)));
         let preferred = preferred.min().filter(|(due, _)| *due <= now);
         let next = preferred.or(self.order[load].first().copied());
         let is_due = next.is_some_and(|(due, _)| due <= now);
@@ -111,10 +105,9 @@ impl State {
     }
 
     fn remove(&mut self, key: AccountKey) {
-        if let Some(due) = self.due.remove(&key) {
-            for (order, due) in self.order.iter_mut().zip(due) {
-                order.remove(&(due, key));
-            }
+        if let Some([idle, busy]) = self.due.remove(&key) {
+            self.order[0].remove(&(idle, key));
+            self.order[1].remove(&(busy, key));
         }
     }
 }
