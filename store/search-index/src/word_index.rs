@@ -124,30 +124,24 @@ impl WordIndex {
 
     /// Queues the changed accounts that gained or lost messages. Call it every few seconds.
     pub async fn check_changes(&self) {
-        let changed = mem::take(&mut *self.0.changed.lock());
-        if changed.is_empty() {
-            return;
+        let (changed, index) = (mem::take(&mut *self.0.changed.lock()), self.clone());
+        if !changed.is_empty() {
+            let check = blocking(move || {
+                for key in changed.into_iter().filter(|key| index.has_new_counters(*key)) {
+                    index.0.queues[Content::Words as usize].add(key);
+                }
+                Ok(())
+            });
+            let _ = check.await;
         }
-        let index = self.clone();
-        let check = blocking(move || {
-            for key in changed.into_iter().filter(|key| index.has_new_counters(*key)) {
-                index.0.queues[Content::Words as usize].add(key);
-            }
-            Ok(())
-        });
-        // It fails only if the runtime stops.
-        let _ = check.await;
     }
 
     /// Also true if the account is gone or unreadable, which its indexing step deals with.
     fn has_new_counters(&self, key: AccountKey) -> bool {
         let epoch = self.0.epochs.lock().get(&key.0).copied();
         let counters = self.replica(key.0).read(|view| stored_messages::counters(view, key.1));
-        let Some(state) = epoch.zip(counters.ok().flatten()) else {
-            self.0.checked.lock().remove(&key);
-            return true;
-        };
-        self.0.checked.lock().insert(key, state) != Some(state)
+        let state = epoch.zip(counters.ok().flatten());
+        state.is_none_or(|state| self.0.checked.lock().insert(key, state) != Some(state))
     }
 
     /// Compares all accounts of a replica with their files again, in the background or at their
