@@ -138,7 +138,7 @@ impl Batch {
             let (batch, core) = (Arc::clone(&self), spare_core.take());
             if self.slots.is_disk_bound() {
                 let end = self.ranges.len().min(at + self.slots.ranges_per_thread());
-                reads.push(start(slot, move || batch.read(at..end, |_| false)));
+                reads.push(start(slot, move || batch.read(at..end, false)));
                 at = end;
                 continue;
             }
@@ -186,7 +186,7 @@ impl Batch {
         first: usize,
         has_core: bool,
     ) -> Result<SequentialRead, GroupError> {
-        let stored = self.read(first..self.ranges.len(), AccountSlots::is_disk_bound)?;
+        let stored = self.read(first..self.ranges.len(), true)?;
         if stored.len() == self.ranges.len() {
             let pool = &self.client.inner.bulk_pool;
             let turn = match has_core {
@@ -200,19 +200,15 @@ impl Batch {
         Ok(SequentialRead::Stored(stored))
     }
 
-    /// Reads the first of these ranges, and further ones until `should_stop`. This call blocks.
-    fn read(
-        &self,
-        numbers: Range<usize>,
-        should_stop: fn(&AccountSlots) -> bool,
-    ) -> Result<StoredRanges, GroupError> {
+    /// Reads these ranges, or with `may_stop` only until the account is disk-bound. This call blocks.
+    fn read(&self, numbers: Range<usize>, may_stop: bool) -> Result<StoredRanges, GroupError> {
         self.replica.read_with_time(|state, _time_ms| {
             let (mut stored, mut timer) = (Vec::new(), ReadTimer::start());
             for (hash, range) in &self.ranges[numbers] {
                 stored.push(load_body_range(state, hash, range).ok().flatten());
                 self.client.count_body_read();
                 self.slots.record_read(timer.lap());
-                if should_stop(&self.slots) {
+                if may_stop && self.slots.is_disk_bound() {
                     break;
                 }
             }

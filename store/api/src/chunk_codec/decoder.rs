@@ -1,7 +1,5 @@
-//! Reusable state for decoding chunks.
-//!
-//! It is not thread-local, because tokio's blocking threads take turns: each would allocate its own,
-//! and find it evicted from the processor's caches.
+//! Reusable state for decoding chunks. It is not thread-local, because tokio's blocking threads take
+//! turns: each would allocate its own, and find it evicted from the processor's caches.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -26,8 +24,7 @@ impl Decoder {
     /// Lends an idle or new decoder to `decode`.
     pub(super) fn with<T>(decode: impl FnOnce(&mut Decoder) -> T) -> T {
         let lock = || IDLE.lock().unwrap_or_else(PoisonError::into_inner);
-        let reused = lock().pop();
-        let mut decoder = reused.unwrap_or_default();
+        let mut decoder = lock().pop().unwrap_or_default();
         let decoded = decode(&mut decoder);
         let mut idle = lock();
         if idle.len() < IDLE_MAX {

@@ -21,8 +21,7 @@ impl BatchBuffer {
         if len <= REUSED_LEN / 2 || len > REUSED_LEN {
             return BatchBuffer(Vec::with_capacity(len));
         }
-        let reused = IDLE.lock().pop();
-        BatchBuffer(reused.unwrap_or_else(|| Vec::with_capacity(REUSED_LEN)))
+        BatchBuffer(IDLE.lock().pop().unwrap_or_else(|| Vec::with_capacity(REUSED_LEN)))
     }
 }
 
