@@ -35,8 +35,7 @@ pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-/// Appends `range` of a frame's content, or less at its end. The library writes only to initialised
-/// bytes, so a reused buffer saves zeroing `out`.
+/// Appends `range` of a frame's content, or less at its end. A reused buffer saves zeroing `out`.
 pub(super) fn decompress(
     frame: &[u8],
     range: &Range<usize>,
