@@ -41,6 +41,7 @@ const FAILURE_GRACE: Duration = Duration::from_secs(15);
 
 pub(crate) type AccountKey = (ShardId, AccountId);
 
+type AccountState = Option<(u64, MessageCounters)>;
 type SharedAccount = Arc<Mutex<AccountIndex>>;
 
 /// Time of the first failure and the latest cause, by account.
@@ -63,8 +64,8 @@ pub(crate) struct Shared {
     sizes: Mutex<BTreeMap<AccountKey, [u64; 2]>>,
     /// Accounts that changed since the last check, in any way.
     changed: Mutex<BTreeSet<AccountKey>>,
-    /// Epoch and counters of each account at its last check.
-    checked: Mutex<BTreeMap<AccountKey, (u64, MessageCounters)>>,
+    /// Epoch and counters of each account at its last check, unless it was gone.
+    checked: Mutex<BTreeMap<AccountKey, AccountState>>,
     pub(crate) queues: [WorkQueue; 2],
     pub(crate) failures: [Mutex<Failures>; 2],
     /// Accounts that were searched with a backlog, and the time until which searches wait for it.
@@ -141,7 +142,7 @@ impl WordIndex {
         let epoch = self.0.epochs.lock().get(&key.0).copied();
         let counters = self.replica(key.0).read(|view| stored_messages::counters(view, key.1));
         let state = epoch.zip(counters.ok().flatten());
-        state.is_none_or(|state| self.0.checked.lock().insert(key, state) != Some(state))
+        self.0.checked.lock().insert(key, state) != Some(state) || state.is_none()
     }
 
     /// Compares all accounts of a replica with their files again, in the background or at their
