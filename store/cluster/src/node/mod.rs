@@ -86,7 +86,7 @@ use crate::{
     ConsensusGroup, GroupLoad, GroupStatus,
     data_dir::{DataDir, HardStateGuard, NodeIdentity},
     disk_reserve::DiskReserve,
-    group::raft::{ClockCorrection, PeerContactGate, RaftGroup, SnapshotSender},
+    group::raft::{ClockCorrection, PeerContactGate, RaftGroup, SnapshotSender, TermCheck},
     log::SharedLog,
     simulation::run_blocking,
     state::StateStoreEngine,
@@ -110,6 +110,7 @@ struct NodeInner {
     log_cache_bytes: usize,
     state_machines: StateMachineFactory,
     network: Arc<dyn ClusterNetwork>,
+    term_check: Arc<TermCheck>,
     snapshots: SnapshotSender,
     clock_correction: ClockCorrection,
     state_engine: Arc<dyn StateStoreEngine>,
@@ -286,6 +287,8 @@ impl Node {
         (self.inner.snapshots.allows_lost_bodies).store(is_allowed, Ordering::Relaxed);
         let is_allowed = level >= Feature::PlacementByBytes.level();
         (self.inner.snapshots.announces_rebuilds).store(is_allowed, Ordering::Relaxed);
+        let is_allowed = level >= Feature::SharedTermChecks.level();
+        self.inner.term_check.shares_requests.store(is_allowed, Ordering::Relaxed);
     }
 
     /// Sets the offset between the clock of the majority of nodes and the local clock, in

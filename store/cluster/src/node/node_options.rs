@@ -101,6 +101,8 @@ pub enum FaultInjection {
     ForgetVote,
     /// Applies entries on a primary before the standby has them, so that a failover loses them.
     ApplyBeforeStandby,
+    /// Counts the responses to any earlier term check, so that a deposed leader returns stale data.
+    ReuseTermCheck,
 }
 
 impl FaultInjection {

@@ -24,7 +24,9 @@ use super::{
 };
 use crate::{
     data_dir::{DataDir, io_error},
-    group::raft::{ClockCorrection, PeerContactGate, RaftGroup, ReplicaOrigin, SnapshotSender},
+    group::raft::{
+        ClockCorrection, PeerContactGate, RaftGroup, ReplicaOrigin, SnapshotSender, TermCheck,
+    },
     simulation::run_blocking,
 };
 
@@ -141,6 +143,7 @@ async fn start_groups(
         log_bytes_max: options.log_bytes_max,
         log_cache_bytes: options.log_cache_bytes,
         state_machines,
+        term_check: TermCheck::new(Arc::clone(&network)),
         network,
         snapshots: SnapshotSender::new(options.catch_up_bytes_per_second),
         clock_correction: ClockCorrection::default(),

@@ -339,6 +339,7 @@ impl NodeInner {
         RaftGroupOptions {
             shard,
             network: Arc::clone(&self.network),
+            term_check: Arc::clone(&self.term_check),
             snapshots: self.snapshots.clone(),
             origin,
             state_machine: (self.state_machines)(shard),

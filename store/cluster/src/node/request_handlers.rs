@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler};
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ShardId};
 
 use super::{
     Node, NodeInner,
@@ -54,10 +54,16 @@ impl NodeRequestHandler for ConsensusRequestHandler {
             if shard == PROBE_SHARD {
                 return Ok(inner.answer_health_probe(from));
             }
+            let request = wire::decode_request(&body)?.0;
+            if let RaftRequest::ConfirmTerms(votes) = request {
+                let results = (votes.into_iter())
+                    .map(|(shard, vote)| inner.group(ShardId(shard))?.confirm_term(from, vote));
+                return Ok(wire::encode_response(&RaftResponse::TermsConfirmed(results.collect())));
+            }
             let group = inner.group(shard).ok_or_else(|| {
                 NodeRequestError::Unavailable(format!("this node has no replica of group {shard}"))
             })?;
-            let response = match wire::decode_request(&body)?.0 {
+            let response = match request {
                 RaftRequest::CanLead => RaftResponse::CanLead(
                     inner.can_take_over(&group) && inner.reaches_majority(&group),
                 ),

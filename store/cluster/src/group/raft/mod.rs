@@ -52,6 +52,7 @@ pub use sender_check::{recovery_count, recovery_term};
 pub(crate) use skip_ledger::SkipLedger;
 pub(crate) use snapshot_sender::SnapshotSender;
 pub(crate) use standby_mode::StandbyMode;
+pub(crate) use term_check::TermCheck;
 pub(crate) use types::{
     Entry, LogCommand, LogId, StoredMembership, Vote, from_saved_vote, log_position, to_saved_vote,
 };

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{
     TableCondition,
     types::{LogId, RaftTypes, Vote},
-    wire::{self, RaftRequest, RaftResponse, WireAppendResult},
+    wire::{self, RaftRequest, RaftResponse, WireAppendResult, WireVote},
 };
 
 /// Sends a call to a peer; `None` if it fails for any reason.
@@ -43,6 +43,12 @@ calls! {
         wire::encode_request(shard, &RaftRequest::ConfirmTerm(vote.into()));
         RaftResponse::TermConfirmed(is_confirmed) => is_confirmed,
         RaftResponse::StaleSender { .. } => false,
+    }
+
+    /// Asks the same of a node's replicas of several shards.
+    pub(super) fn confirm_terms(votes: Vec<(u32, WireVote)>) -> Vec<Option<bool>> {
+        wire::encode_request(ShardId::META, &RaftRequest::ConfirmTerms(votes));
+        RaftResponse::TermsConfirmed(results) => results,
     }
 
     /// Requests a vote.

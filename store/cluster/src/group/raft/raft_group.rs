@@ -102,6 +102,7 @@ impl ReplicaOrigin {
 pub(crate) struct RaftGroupOptions {
     pub(crate) shard: ShardId,
     pub(crate) network: Arc<dyn ClusterNetwork>,
+    pub(crate) term_check: Arc<TermCheck>,
     pub(crate) snapshots: SnapshotSender,
     pub(crate) origin: ReplicaOrigin,
     pub(crate) state_machine: Arc<dyn StateMachine>,
@@ -331,10 +332,9 @@ impl RaftGroup {
             raft.clone(),
             log.clone(),
             Arc::clone(&replica_state),
-            TermCheck::new(shard, Arc::clone(&options.network)),
             state.timers.read_barrier.clone(),
             Arc::clone(&progress),
-            options.fault_injection,
+            options,
         );
         let position = log.last().max(state.applied().log_id);
         let long_replay_end = (position.map(|last| last.index))

@@ -14,6 +14,7 @@ use std::{
 };
 
 use futures::{TryFutureExt, future::join};
+use mailrook_types::ShardId;
 use openraft::{
     async_runtime::watch::WatchReceiver,
     error::{Fatal, LinearizableReadError, RaftError},
@@ -25,6 +26,7 @@ use tokio::{sync::oneshot, time::Instant};
 use super::{
     applied_leader::membership_if_applied,
     group_log::GroupLog,
+    raft_group::RaftGroupOptions,
     replica_state::ReplicaState,
     term_check::{TermCheck, TermConfirmation},
     types::{Raft, RaftTypes, StoredMembership, Vote},
@@ -37,7 +39,7 @@ use crate::{
 
 /// Timeout for a caller, short enough for a front end to reply "try again later" before its client
 /// gives up. It does not run while the barrier waits for a large command that makes progress.
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between heartbeats while a barrier waits for openraft's leader lease to be renewed.
 const LEASE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -123,7 +125,8 @@ pub(super) struct ReadBarrier {
     raft: Raft,
     log: GroupLog,
     replica_state: Arc<ReplicaState>,
-    term_check: TermCheck,
+    shard: ShardId,
+    term_check: Arc<TermCheck>,
     shared_rounds: SharedRounds,
     timer: ProgressTimer,
     progress: Arc<ApplyProgress>,
@@ -136,21 +139,21 @@ impl ReadBarrier {
         raft: Raft,
         log: GroupLog,
         replica_state: Arc<ReplicaState>,
-        term_check: TermCheck,
         timer: ProgressTimer,
         progress: Arc<ApplyProgress>,
-        fault_injection: Option<FaultInjection>,
+        options: &RaftGroupOptions,
     ) -> ReadBarrier {
         ReadBarrier {
             raft,
             log,
             replica_state,
-            term_check,
+            shard: options.shard,
+            term_check: Arc::clone(&options.term_check),
             shared_rounds: SharedRounds::default(),
             timer,
             progress,
             runtime: tokio::runtime::Handle::current(),
-            fault_injection,
+            fault_injection: options.fault_injection,
         }
     }
 
@@ -201,7 +204,7 @@ impl ReadBarrier {
             let is_confirmed = AtomicBool::new(false);
             let has_passed = tokio::select! {
                 biased;
-                passed = self.attempt(confirmation, deadline, &is_confirmed) => passed?,
+                passed = self.attempt(confirmation, &is_confirmed) => passed?,
                 () = self.replica_state.wait_newer_leader() => false,
                 () = self.expire(&mut deadline, &is_confirmed, &in_flight) => {
                     return Err(GroupError::Timeout);
@@ -229,7 +232,6 @@ impl ReadBarrier {
     async fn attempt(
         &self,
         confirmation: Option<TermConfirmation>,
-        deadline: Instant,
         is_confirmed: &AtomicBool,
     ) -> Result<bool, GroupError> {
         let index = match self.applied_read_index() {
@@ -245,9 +247,11 @@ impl ReadBarrier {
             return Ok(false);
         }
         let confirmed = async {
-            if confirmation.is_none() {
+            let is_reused = self.fault_injection == Some(FaultInjection::ReuseTermCheck)
+                && self.term_check.fastest.lock().is_some();
+            if confirmation.is_none() && !is_reused {
                 let heartbeat = || self.send_heartbeat();
-                self.term_check.confirm(vote, configs, deadline, heartbeat).await;
+                self.term_check.confirm(self.shard, vote, configs, heartbeat).await;
             }
             is_confirmed.store(true, Ordering::Relaxed);
             match linearizer {

@@ -22,7 +22,7 @@ use super::{
     raft_group::RaftGroup,
     sender_check::SenderRejection,
     types::{LogId, RaftTypes, Vote},
-    wire::{self, RaftRequest, RaftResponse, WireAppendResult, WireError},
+    wire::{self, RaftRequest, RaftResponse, WireAppendResult, WireError, WireVote},
 };
 use crate::{GroupError, simulation::run_blocking};
 
@@ -54,6 +54,7 @@ impl RaftGroup {
                 self.check_sender(from, request.vote, false)
             }
             RaftRequest::CanLead
+            | RaftRequest::ConfirmTerms(_)
             | RaftRequest::TableCondition
             | RaftRequest::SendState
             | RaftRequest::CompactLog => Ok(()),
@@ -66,6 +67,16 @@ impl RaftGroup {
             Err(rejection) => return Err(NodeRequestError::refused(rejection)),
         };
         Ok(wire::encode_response(&response))
+    }
+
+    /// Answers one check of a [`RaftRequest::ConfirmTerms`], from memory.
+    pub(crate) fn confirm_term(&self, from: NodeId, vote: WireVote) -> Option<bool> {
+        self.replica_state.check_running().ok()?;
+        match self.check_sender(from, vote, true) {
+            Ok(()) => Some(self.replica_state.is_in_term(&Vote::from(vote))),
+            Err(SenderRejection::StaleSender { .. }) => Some(false),
+            Err(_) => None,
+        }
     }
 
     async fn dispatch_request(
@@ -95,11 +106,12 @@ impl RaftGroup {
                 let response = self.raft.pre_vote(request).await;
                 Ok(wire::vote_response_to_wire(&response.map_err(NodeRequestError::unavailable)?))
             }
-            RaftRequest::CanLead | RaftRequest::TableCondition | RaftRequest::SendState => {
-                Err(NodeRequestError::invalid(
-                    "misrouted request: it must be handled by the node, not by a replica",
-                ))
-            }
+            RaftRequest::CanLead
+            | RaftRequest::ConfirmTerms(_)
+            | RaftRequest::TableCondition
+            | RaftRequest::SendState => Err(NodeRequestError::invalid(
+                "misrouted request: it must be handled by the node, not by a replica",
+            )),
             RaftRequest::CompactLog => {
                 let state = Arc::clone(&self.state);
                 let flushed = run_blocking(move || state.flush()).await;

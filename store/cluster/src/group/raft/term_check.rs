@@ -1,30 +1,46 @@
 //! Confirmation of a leader's term by a quorum, for read barriers.
 //!
-//! Invariant: a check counts only responses to its own requests.
+//! Invariant: a check counts only the response to the request that carries it, which is sent after
+//! the check began. Checks that wait for the same peer share that request, whatever their groups.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
-use bytes::Bytes;
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{Call, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 
-use super::{peer_calls, types::Vote, wire::RaftResponse};
+use super::{peer_calls, read_barrier::BARRIER_TIMEOUT, types::Vote, wire::WireVote};
 
 /// Retry delay for a voter that is unreachable or in another term.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Time for which a busy group keeps to its fastest quorum, before it asks all voters again.
+/// Time for which a busy node keeps to its fastest quorum, before it asks all voters again.
 const QUORUM_LIFETIME: Duration = Duration::from_millis(100);
 
 /// Time to wait for that quorum before asking the other voters: well above a round trip in a LAN.
 const HEDGE_DELAY: Duration = Duration::from_millis(10);
+
+/// Longest wait behind a request in flight, so that a slow link does not cost a second round trip.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
+
+/// Limit on the requests in flight to a peer, so that none pile up for a silent one.
+const REQUESTS_MAX: usize = 16;
+
+/// Limit on the checks in a request, which then has about 100 KiB.
+const CHECKS_MAX: usize = 4096;
 
 /// A follower's statement that it followed this node in `term`, made after its read began. It counts
 /// for that read only.
@@ -42,41 +58,43 @@ impl TermConfirmation {
     }
 }
 
-/// Asks the voters of one group whether they still follow this node.
-pub(super) struct TermCheck {
-    shard: ShardId,
+/// Asks voters whether they still follow this node. All groups of a node share it.
+pub(crate) struct TermCheck {
     network: Arc<dyn ClusterNetwork>,
-    /// Held while a request to the voter is in flight, so that none pile up for a slow one.
-    in_flight: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
+    /// True once the feature level allows one request for several groups.
+    pub(crate) shares_requests: Arc<AtomicBool>,
+    queues: Mutex<BTreeMap<u64, mpsc::UnboundedSender<QueuedCheck>>>,
     /// Voters to ask first, and until when. It affects only the timing of requests.
-    fastest_quorum: Mutex<Option<(BTreeSet<u64>, Instant)>>,
+    pub(super) fastest: Mutex<Option<(BTreeSet<u64>, Instant)>>,
 }
 
+type QueuedCheck = (ShardId, Vote, oneshot::Sender<Option<bool>>);
+
 impl TermCheck {
-    pub(super) fn new(shard: ShardId, network: Arc<dyn ClusterNetwork>) -> TermCheck {
-        TermCheck { shard, network, in_flight: Mutex::default(), fastest_quorum: Mutex::default() }
+    pub(crate) fn new(network: Arc<dyn ClusterNetwork>) -> Arc<TermCheck> {
+        let (shares_requests, queues, fastest) = Default::default();
+        Arc::new(TermCheck { network, shares_requests, queues, fastest })
     }
 
     /// Waits until a majority of each of `configs` has confirmed `vote`, this node's current one. A
-    /// joint configuration has several. Never returns without a quorum; `deadline` is for the requests.
+    /// joint configuration has several. Never returns without a quorum.
     ///
     /// `heartbeat` is called if a voter is in another term, so that Raft updates whichever is behind.
     pub(super) async fn confirm<F: Future<Output = ()>>(
         &self,
+        shard: ShardId,
         vote: Vote,
         configs: &[BTreeSet<u64>],
-        deadline: Instant,
         heartbeat: impl Fn() -> F,
     ) {
         let mut confirmed = BTreeSet::from([vote.leader_id.node_id]);
         let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
         let started_at = Instant::now();
-        let fastest = self.fastest_quorum.lock().take();
-        let fastest = fastest.filter(|(_, until)| started_at < *until);
+        let fastest = self.fastest_quorum(vote, configs);
         let mut responses = FuturesUnordered::new();
         for voter in voters.difference(&confirmed) {
-            let is_hedge = fastest.as_ref().is_some_and(|(quorum, _)| !quorum.contains(voter));
-            responses.push(self.wait_for_voter(*voter, is_hedge, vote, deadline, &heartbeat));
+            let is_hedge = fastest.as_ref().is_some_and(|quorum| !quorum.contains(voter));
+            responses.push(self.wait_for_voter(*voter, is_hedge, shard, vote, &heartbeat));
         }
         while !is_quorum(&confirmed, configs) {
             // All voters together are a quorum, so a response is outstanding.
@@ -84,9 +102,26 @@ impl TermCheck {
         }
         // Over slower links, every voter would be asked anyway, only later.
         if started_at.elapsed() < HEDGE_DELAY {
-            let until = fastest.map_or(started_at + QUORUM_LIFETIME, |(_, until)| until);
-            *self.fastest_quorum.lock() = Some((confirmed, until));
+            match &mut *self.fastest.lock() {
+                Some((nodes, until)) if started_at < *until && is_quorum(nodes, configs) => {}
+                Some((nodes, until)) if started_at < *until => nodes.extend(confirmed),
+                expired => *expired = Some((confirmed, started_at + QUORUM_LIFETIME)),
+            }
+        } else if fastest.is_some() {
+            *self.fastest.lock() = None;
         }
+    }
+
+    /// Returns a quorum of this node and voters that have just been the fastest, in any group.
+    fn fastest_quorum(&self, vote: Vote, configs: &[BTreeSet<u64>]) -> Option<BTreeSet<u64>> {
+        let fastest = self.fastest.lock();
+        let (nodes, _) = fastest.as_ref().filter(|(_, until)| Instant::now() < *until)?;
+        let mut voters = nodes.iter().filter(|node| configs.iter().any(|set| set.contains(*node)));
+        let mut quorum = BTreeSet::from([vote.leader_id.node_id]);
+        while !is_quorum(&quorum, configs) {
+            quorum.insert(*voters.next()?);
+        }
+        Some(quorum)
     }
 
     /// Returns `voter` once it has confirmed the vote.
@@ -94,16 +129,15 @@ impl TermCheck {
         &self,
         voter: u64,
         is_hedge: bool,
+        shard: ShardId,
         vote: Vote,
-        deadline: Instant,
         heartbeat: &impl Fn() -> F,
     ) -> u64 {
         if is_hedge {
             tokio::time::sleep(HEDGE_DELAY).await;
         }
         loop {
-            let call = peer_calls::confirm_term(self.shard, &vote);
-            match self.send(voter, call, deadline).await {
+            match self.ask(voter, shard, vote).await.unwrap_or(None) {
                 Some(true) => return voter,
                 Some(false) => heartbeat().await,
                 None => {}
@@ -112,21 +146,72 @@ impl TermCheck {
         }
     }
 
-    async fn send(
-        &self,
-        voter: u64,
-        call: Call<Bytes, RaftResponse, bool>,
-        deadline: Instant,
-    ) -> Option<bool> {
-        let slot = Arc::clone(self.in_flight.lock().entry(voter).or_default());
-        let slot = slot.lock_owned().await;
-        let network = Arc::clone(&self.network);
-        // The request outlives a check that others complete: cancelling it would cost a frame.
-        let request = tokio::spawn(async move {
-            let _slot = slot;
-            peer_calls::send(&*network, NodeId(voter), call, deadline).await
-        });
-        request.await.ok()?
+    /// Asks whether `voter` is in the term of `vote`. Yields `None` or an error if it does not say.
+    fn ask(&self, voter: u64, shard: ShardId, vote: Vote) -> oneshot::Receiver<Option<bool>> {
+        let (sender, result) = oneshot::channel();
+        let mut queues = self.queues.lock();
+        if queues.get(&voter).is_none_or(mpsc::UnboundedSender::is_closed) {
+            let (queue, checks) = mpsc::unbounded_channel();
+            let (network, shares) = (Arc::clone(&self.network), Arc::clone(&self.shares_requests));
+            tokio::spawn(send_batches(network, NodeId(voter), shares, checks));
+            queues.insert(voter, queue);
+        }
+        // An error means that the runtime has shut down.
+        let _ = queues[&voter].send((shard, vote, sender));
+        result
+    }
+}
+
+/// Sends the queued checks until the queue is dropped. An idle peer is asked at once.
+async fn send_batches(
+    network: Arc<dyn ClusterNetwork>,
+    to: NodeId,
+    shares_requests: Arc<AtomicBool>,
+    mut queue: mpsc::UnboundedReceiver<QueuedCheck>,
+) {
+    let mut requests = FuturesUnordered::new();
+    let mut delay = pin!(tokio::time::sleep(BATCH_DELAY));
+    loop {
+        let (in_flight, mut checks) = (requests.len(), Vec::new());
+        let batch = async {
+            if in_flight > 0 {
+                delay.as_mut().await;
+            }
+            queue.recv_many(&mut checks, CHECKS_MAX).await
+        };
+        tokio::select! {
+            biased;
+            Some(()) = requests.next() => continue,
+            count = batch, if in_flight < REQUESTS_MAX => if count == 0 {
+                return;
+            },
+        }
+        // Other voters may have completed the quorum meanwhile.
+        checks.retain(|(_, _, result)| !result.is_closed());
+        if !checks.is_empty() {
+            delay.as_mut().reset(Instant::now() + BATCH_DELAY);
+            requests.push(send(&*network, to, shares_requests.load(Ordering::Relaxed), checks));
+        }
+    }
+}
+
+async fn send(network: &dyn ClusterNetwork, to: NodeId, is_shared: bool, checks: Vec<QueuedCheck>) {
+    let deadline = Instant::now() + BARRIER_TIMEOUT;
+    let results = if is_shared {
+        let votes = checks.iter().map(|(shard, vote, _)| (shard.0, WireVote::from(vote)));
+        let call = peer_calls::confirm_terms(votes.collect());
+        peer_calls::send(network, to, call, deadline).await.unwrap_or_default()
+    } else {
+        let mut calls = Vec::new();
+        for (shard, vote, _) in &checks {
+            let call = peer_calls::confirm_term(*shard, vote);
+            calls.push(peer_calls::send(network, to, call, deadline));
+        }
+        join_all(calls).await
+    };
+    for ((_, _, sender), result) in checks.into_iter().zip(results) {
+        // An error means that the check has ended without this voter.
+        let _ = sender.send(result);
     }
 }
 
@@ -138,17 +223,21 @@ fn is_quorum(nodes: &BTreeSet<u64>, configs: &[BTreeSet<u64>]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
+    use bytes::Bytes;
     use futures::{FutureExt, future::BoxFuture};
     use mailrook_transport::{LinkState, NodeCallError, NodeChannel, TrafficClass};
     use tokio::sync::broadcast;
 
     use super::*;
-    use crate::group::raft::wire::{self, RaftRequest};
+    use crate::group::raft::wire::{self, RaftRequest, RaftResponse};
 
     /// Voter that is in a later term.
     const LATER_TERM: u64 = 8;
+
+    /// Shard of which node 1 has no replica.
+    const MISSING: u32 = 9;
 
     /// Network of node 0, in which the round trip to node N takes N times `unit`.
     struct Voters {
@@ -169,8 +258,16 @@ mod tests {
             _deadline: Instant,
         ) -> BoxFuture<'static, Result<Bytes, NodeCallError>> {
             let (_, body) = wire::split_shard(request).unwrap();
-            assert!(matches!(wire::decode_request(&body).unwrap().0, RaftRequest::ConfirmTerm(_)));
-            let response = RaftResponse::TermConfirmed(to.0 != LATER_TERM);
+            let is_in_term = to.0 != LATER_TERM;
+            let response = match wire::decode_request(&body).unwrap().0 {
+                RaftRequest::ConfirmTerm(_) => RaftResponse::TermConfirmed(is_in_term),
+                RaftRequest::ConfirmTerms(votes) => {
+                    let confirm =
+                        |shard: u32| ((to.0, shard) != (1, MISSING)).then_some(is_in_term);
+                    RaftResponse::TermsConfirmed(votes.iter().map(|of| confirm(of.0)).collect())
+                }
+                other => panic!("{other:?}"),
+            };
             let frames = Arc::clone(&self.frames);
             let round_trip = self.unit * to.0 as u32;
             async move {
@@ -201,14 +298,16 @@ mod tests {
     }
 
     /// Returns a check, and the count of its frames.
-    fn new_check() -> (TermCheck, Arc<AtomicU64>) {
+    fn new_check() -> (Arc<TermCheck>, Arc<AtomicU64>) {
         check_with_unit(Duration::from_secs(1))
     }
 
-    fn check_with_unit(unit: Duration) -> (TermCheck, Arc<AtomicU64>) {
+    fn check_with_unit(unit: Duration) -> (Arc<TermCheck>, Arc<AtomicU64>) {
         let frames = Arc::new(AtomicU64::new(0));
         let network = Voters { unit, frames: Arc::clone(&frames) };
-        (TermCheck::new(ShardId(1), Arc::new(network)), frames)
+        let check = TermCheck::new(Arc::new(network));
+        check.shares_requests.store(true, Ordering::Relaxed);
+        (check, frames)
     }
 
     /// Duration of a check in seconds; `None` if it does not pass.
@@ -216,7 +315,7 @@ mod tests {
         let configs: Vec<_> = configs.iter().copied().map(BTreeSet::from).collect();
         let started_at = Instant::now();
         let deadline = started_at + Duration::from_secs(60);
-        let confirmed = check.confirm(Vote::new_committed(1, 0), &configs, deadline, || async {});
+        let confirmed = check.confirm(ShardId(1), Vote::new_committed(1, 0), &configs, || async {});
         tokio::time::timeout_at(deadline, confirmed).await.ok()?;
         Some(started_at.elapsed().as_secs())
     }
@@ -246,7 +345,7 @@ mod tests {
         let (check, _) = check_with_unit(Duration::from_millis(1));
         let (started_at, silent) = (Instant::now(), 99_000);
         let quorum = BTreeSet::from([0, silent]);
-        *check.fastest_quorum.lock() = Some((quorum, started_at + QUORUM_LIFETIME));
+        *check.fastest.lock() = Some((quorum, started_at + QUORUM_LIFETIME));
         for _ in 0..2 {
             assert_eq!(seconds(&check, &[[0, 1, silent]]).await, Some(0));
         }
@@ -302,11 +401,48 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silent_voter_gets_one_request_at_a_time() {
+    async fn requests_to_a_silent_voter_are_bounded() {
         let (check, frames) = new_check();
-        for _ in 0..10 {
+        for _ in 0..40 {
             assert_eq!(seconds(&check, &[[0, 1, 99]]).await, Some(1));
         }
-        assert_eq!(frames.load(Ordering::Relaxed), 2 * 10 + 1);
+        assert_eq!(frames.load(Ordering::Relaxed), 2 * 40 + REQUESTS_MAX as u64);
+    }
+
+    /// Starts a check of `shard` after a delay, and returns its duration.
+    async fn duration(check: &TermCheck, shard: u32, delay: Duration) -> Duration {
+        tokio::time::sleep(delay).await;
+        let started_at = Instant::now();
+        let configs = [BTreeSet::from([0, 1, 2])];
+        check.confirm(ShardId(shard), Vote::new_committed(1, 0), &configs, || async {}).await;
+        started_at.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_share_a_request_only_with_the_feature() {
+        for (is_enabled, expected) in [(true, 4), (false, 4 * 5)] {
+            let (check, frames) = new_check();
+            check.shares_requests.store(is_enabled, Ordering::Relaxed);
+            join_all((1..=5).map(|shard| duration(&check, shard, BATCH_DELAY))).await;
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            assert_eq!(frames.load(Ordering::Relaxed), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn missing_replica_delays_only_its_own_group() {
+        let (check, _) = new_check();
+        let checks = [1, MISSING, 2].map(|shard| duration(&check, shard, BATCH_DELAY));
+        assert_eq!(join_all(checks).await, [1, 2, 1].map(Duration::from_secs));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn check_neither_joins_nor_waits_out_a_request_in_flight() {
+        let (check, _) = new_check();
+        let checks = [1, 2, 500].map(|ms| duration(&check, 1, Duration::from_millis(ms)));
+        let round_trip = Duration::from_secs(1);
+        for duration in join_all(checks).await {
+            assert!((round_trip..=round_trip + BATCH_DELAY).contains(&duration), "{duration:?}");
+        }
     }
 }

@@ -145,6 +145,7 @@ async fn leader(path: &Path) -> Arc<RaftGroup> {
     let group = RaftGroup::start(RaftGroupOptions {
         shard: ONE,
         network: Arc::new(SingleNodeNetwork(NodeId(1))),
+        term_check: super::TermCheck::new(Arc::new(SingleNodeNetwork(NodeId(1)))),
         snapshots: SnapshotSender::default(),
         origin: ReplicaOrigin::FirstReplica,
         state_machine: Arc::new(Last),

@@ -129,6 +129,9 @@ pub(crate) enum RaftRequest {
     SendState,
     /// Asks whether the replica is still in the term of the leader with this vote.
     ConfirmTerm(WireVote),
+    /// [`RaftRequest::ConfirmTerm`] for each of these shards; the shard in the prefix is ignored. Needs
+    /// [`Feature::SharedTermChecks`](mailrook_types::Feature::SharedTermChecks).
+    ConfirmTerms(Vec<(u32, WireVote)>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -157,6 +160,8 @@ pub(crate) enum RaftResponse {
     TableCondition(TableCondition),
     SendingState(bool),
     TermConfirmed(bool),
+    /// Results in the order of the request; `None` for a replica that is missing or stopped.
+    TermsConfirmed(Vec<Option<bool>>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

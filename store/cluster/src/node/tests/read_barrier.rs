@@ -11,7 +11,10 @@ use super::{
     machine::command,
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
-use crate::ConsensusGroup;
+use crate::{
+    ConsensusGroup,
+    group::raft::wire::{self, RaftRequest, RaftResponse, WireVote},
+};
 
 /// Starts a cluster, and returns it with its leader once the replication streams are open.
 async fn settled_cluster() -> (Cluster, Arc<dyn ConsensusGroup>) {
@@ -93,4 +96,29 @@ async fn only_a_voter_in_the_same_term_replaces_the_term_check() {
     }
     let follower = cluster.group(voter, ONE);
     assert!(follower.read_barrier_confirmed_by(id, term).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shared_term_check_answers_for_each_group() {
+    let (cluster, leader) = settled_cluster().await;
+    let (id, term) = leader.leader_and_term().unwrap();
+    let vote = WireVote { term, node: id.0, committed: true };
+    let votes = vec![
+        (99, vote),
+        (ONE.0, vote),
+        (ONE.0, WireVote { term: term + 1, ..vote }),
+        (ONE.0, WireVote { node: u64::MAX, ..vote }),
+    ];
+    let request = wire::encode_request(ONE, &RaftRequest::ConfirmTerms(votes));
+    let follower = &cluster.nodes[&cluster.other_than(id)];
+    let confirm = async || {
+        let response = follower.consensus_handler().handle_request(id, request.clone());
+        match wire::decode_response::<RaftResponse>(&response.await.unwrap()).unwrap() {
+            RaftResponse::TermsConfirmed(results) => results,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(confirm().await, [None, Some(true), Some(false), None]);
+    follower.inner.group(ONE).unwrap().stop("on purpose");
+    assert_eq!(confirm().await, [None; 4]);
 }

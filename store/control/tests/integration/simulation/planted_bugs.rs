@@ -7,8 +7,8 @@ use crate::simulation::{
     front::Retry,
     is_long, log,
     run::{
-        Scenario, run, run_compaction_crashes, run_lost_reply, run_recreated_replicas,
-        run_slow_standby,
+        Scenario, run, run_compaction_crashes, run_deposed_leader, run_lost_reply,
+        run_recreated_replicas, run_slow_standby,
     },
     sound,
 };
@@ -88,4 +88,10 @@ fn cutting_the_log_too_early_is_caught() {
 fn applying_before_the_fsync_of_the_standby_is_caught() {
     let bug = planted(FaultInjection::ApplyBeforeStandby);
     caught_by_script(run_slow_standby, bug, "the_standby_has_all_that_was_seen");
+}
+
+#[test]
+fn reusing_a_shared_term_check_is_caught() {
+    let bug = planted(FaultInjection::ReuseTermCheck);
+    caught_by_script(run_deposed_leader, bug, "reads_are_linearizable");
 }

@@ -3,6 +3,7 @@
 
 mod clock_jumps;
 mod compaction_crashes;
+mod deposed_leader;
 mod failover;
 mod follower_reads;
 mod gray_failure;
@@ -46,6 +47,7 @@ use crate::simulation::{
 };
 pub use clock_jumps::run_clock_jumps;
 pub use compaction_crashes::run_compaction_crashes;
+pub use deposed_leader::run_deposed_leader;
 pub use failover::{FAILOVER_KINDS, run_failover};
 pub use follower_reads::run_follower_reads;
 pub use gray_failure::run_gray_failure;
