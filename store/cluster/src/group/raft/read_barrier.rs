@@ -6,6 +6,7 @@
 
 use std::{
     future::Future,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -13,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{TryFutureExt, future::join};
+use futures::{FutureExt, TryFutureExt, future::join};
 use mailrook_types::ShardId;
 use openraft::{
     async_runtime::watch::WatchReceiver,
@@ -28,7 +29,7 @@ use super::{
     group_log::GroupLog,
     raft_group::RaftGroupOptions,
     replica_state::ReplicaState,
-    term_check::{TermCheck, TermConfirmation},
+    term_check::{HEDGE_DELAY, TermCheck, TermConfirmation},
     types::{Raft, RaftTypes, StoredMembership, Vote},
 };
 use crate::{
@@ -168,6 +169,12 @@ impl ReadBarrier {
         {
             return Ok(());
         }
+        let mut direct = pin!(self.confirm_directly().fuse());
+        match tokio::time::timeout(HEDGE_DELAY, &mut direct).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(_) => *self.term_check.fastest.lock() = None,
+        }
         let (result_sender, result) = oneshot::channel();
         if self.shared_rounds.join(result_sender) {
             let barrier = Arc::clone(self);
@@ -177,7 +184,25 @@ impl ReadBarrier {
                 barrier.shared_rounds.run(|| barrier.confirm_leadership(None).map_ok(drop)).await
             });
         }
-        result.await.unwrap_or(Err(GroupError::Timeout))
+        tokio::select! {
+            biased;
+            result = result => result.unwrap_or(Err(GroupError::Timeout)),
+            true = direct => Ok(()),
+        }
+    }
+
+    /// Passes the barrier without a round and its task, if the whole log is applied and the fastest
+    /// quorum confirms the term. No other caller depends on this future being polled.
+    async fn confirm_directly(&self) -> bool {
+        let Some(ReadIndex { vote, members, .. }) = self.applied_read_index() else {
+            return false;
+        };
+        let configs = members.membership().get_joint_config();
+        // Unless requests are shared, each caller would cost one.
+        self.term_check.shares_requests.load(Ordering::Relaxed)
+            && self.term_check.try_confirm(self.shard, vote, configs).await
+            && self.replica_state.leader_vote() == Some(vote)
+            && self.replica_state.check_running().is_ok()
     }
 
     /// Like [`ReadBarrier::wait`], but joins a round only if the confirmation is not enough.

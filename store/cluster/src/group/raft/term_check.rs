@@ -31,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 const QUORUM_LIFETIME: Duration = Duration::from_millis(100);
 
 /// Time to wait for that quorum before asking the other voters: well above a round trip in a LAN.
-const HEDGE_DELAY: Duration = Duration::from_millis(10);
+pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(10);
 
 /// Longest wait behind a request in flight, so that a slow link does not cost a second round trip.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
@@ -110,6 +110,19 @@ impl TermCheck {
         } else if fastest.is_some() {
             *self.fastest.lock() = None;
         }
+    }
+
+    /// Asks only the fastest quorum, and only once. Returns false at once if none is known.
+    pub(super) async fn try_confirm(
+        &self,
+        shard: ShardId,
+        vote: Vote,
+        configs: &[BTreeSet<u64>],
+    ) -> bool {
+        let Some(mut quorum) = self.fastest_quorum(vote, configs) else { return false };
+        quorum.remove(&vote.leader_id.node_id);
+        let responses = join_all(quorum.into_iter().map(|voter| self.ask(voter, shard, vote)));
+        responses.await.iter().all(|response| matches!(response, Ok(Some(true))))
     }
 
     /// Returns a quorum of this node and voters that have just been the fastest, in any group.
@@ -444,5 +457,21 @@ mod tests {
         for duration in join_all(checks).await {
             assert!((round_trip..=round_trip + BATCH_DELAY).contains(&duration), "{duration:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fastest_quorum_of_one_group_serves_another_until_it_expires() {
+        let (check, frames) = check_with_unit(Duration::from_millis(1));
+        let confirm = async |shard: u32| {
+            let configs = [BTreeSet::from([0, 1, 2])];
+            check.try_confirm(ShardId(shard), Vote::new_committed(1, 0), &configs).await
+        };
+        assert!(!confirm(2).await);
+        duration(&check, 1, Duration::ZERO).await;
+        assert!(confirm(2).await);
+        assert!(!confirm(MISSING).await);
+        tokio::time::sleep(QUORUM_LIFETIME).await;
+        assert!(!confirm(2).await);
+        assert_eq!(frames.load(Ordering::Relaxed), 4 + 2 + 2);
     }
 }
