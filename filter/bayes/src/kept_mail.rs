@@ -144,8 +144,7 @@ impl KeptMail {
             self.staged.lock().insert((account, message), location);
             self.has_staged.notify_one();
         }
-        let is_full = self.staged.lock().len() >= STAGED_MAX;
-        if is_full {
+        if self.staged.lock().len() >= STAGED_MAX {
             self.admit().await;
         }
     }
@@ -171,7 +170,7 @@ impl KeptMail {
         let known = CANDIDATES.get_many(tables, keys).await?;
         let keys = batch.keys().map(|id| ModelScope::User(id.0).record_key(id.1)).collect();
         let records = RECORDS.get_many(tables, keys).await?;
-        let (mut changes, mut has_new) = (Vec::new(), false);
+        let mut changes = Vec::new();
         for ((&(account, message), &location), (known, record)) in
             batch.iter().zip(known.into_iter().zip(records))
         {
@@ -189,11 +188,10 @@ impl KeptMail {
                 changes.push(new.schedule(account, message, now.saturating_add(wait)));
                 changes.push(charge(account, 1));
                 *used += 1;
-                has_new = true;
             }
         }
         self.write(changes).await?;
-        if has_new && wait <= IDLE_POLL {
+        if wait <= IDLE_POLL {
             self.scheduled.notify_one();
         }
         Ok(())
@@ -207,15 +205,14 @@ impl KeptMail {
 
     /// Admits staged messages, and runs the checks as they become due. Never returns.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.run_admissions(), self.run_checks());
-    }
-
-    async fn run_admissions(&self) {
-        loop {
-            self.has_staged.notified().await;
-            sleep(STAGING_TIME).await;
-            self.admit().await;
-        }
+        let admissions = async {
+            loop {
+                self.has_staged.notified().await;
+                sleep(STAGING_TIME).await;
+                self.admit().await;
+            }
+        };
+        let ((), ()) = tokio::join!(admissions, self.run_checks());
     }
 
     async fn run_checks(&self) {
@@ -270,8 +267,7 @@ impl KeptMail {
                 let checked = self.check(account, checks, now).await;
                 result = result.and(checked.map(|more| changes.extend(more)));
             }
-            let written = self.write(changes).await;
-            result = result.and(written);
+            result = result.and(self.write(changes).await);
         }
         result
     }
@@ -286,6 +282,7 @@ impl KeptMail {
         let locations =
             Vec::from_iter(checks.iter().filter_map(|one| Some(one.2.as_ref()?.location)));
         let kept = self.still_kept(account, &locations).await?;
+        let is_early = self.delay().is_none() && self.model.lacks_ham();
         let (mut changes, mut unlearnt, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         for (key, message, candidate, verdict) in checks {
             let Some(candidate) = candidate else {
@@ -296,7 +293,7 @@ impl KeptMail {
                 continue;
             };
             let is_kept = kept.contains(&candidate.location);
-            let waits = candidate.learnt.is_none() && now < candidate.until && !self.is_early();
+            let waits = !is_early && candidate.learnt.is_none() && now < candidate.until;
             let next = if waits { candidate.until } else { candidate.next_check(now) };
             changes.push(match is_kept && verdict.is_none() && now < candidate.until {
                 true => candidate.schedule(account, message, next),
@@ -371,13 +368,9 @@ impl KeptMail {
         *self.delay.lock()
     }
 
-    fn is_early(&self) -> bool {
-        self.delay().is_none() && self.model.lacks_ham()
-    }
-
     /// Time from an action to the first check, by the cached site model.
     fn first_wait(&self) -> Duration {
-        if self.is_early() { EARLY_DELAY } else { self.delay().unwrap_or(DAY) }
+        self.delay().unwrap_or(if self.model.lacks_ham() { EARLY_DELAY } else { DAY })
     }
 
     async fn still_kept(

@@ -174,8 +174,7 @@ impl ModelCopy {
             let root = ROOTS.read(&*self.shared, &root_key);
             let (root, rows) = try_join(root, self.read_journal(position.next, ahead)).await?;
             let (root, root_row) = (root.value.unwrap_or_default(), root.stored);
-            // A copy is usually only an entry or two behind.
-            ahead = READ_AHEAD.min(ahead * 4);
+            ahead = READ_AHEAD.min(ahead * 4); // Most copies are only an entry or two behind.
             let has_expired = root_row.is_none() && position.root_row.is_some();
             let is_other = root.rewrite_count != position.root.rewrite_count || has_expired;
             // An older release has compacted the journal. All nodes must lose the same samples.
