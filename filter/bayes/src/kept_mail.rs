@@ -169,7 +169,7 @@ impl KeptMail {
         let keys = batch.keys().map(|id| message_key(Some(id.0), id.1)).collect();
         let known = CANDIDATES.get_many(tables, keys).await?;
         let keys = batch.keys().map(|id| ModelScope::User(id.0).record_key(id.1)).collect();
-        let records = RECORDS.get_many(tables, keys).await?;
+        let records = RECORDS.discarding_undecodable().get_many(tables, keys).await?;
         let mut changes = Vec::new();
         for ((&(account, message), &location), (known, record)) in
             batch.iter().zip(known.into_iter().zip(records))
@@ -180,7 +180,8 @@ impl KeptMail {
                     changes.push(Candidate { location, ..known }.put(account, message));
                 }
             } else if *used < CANDIDATES_PER_DAY_MAX
-                && (record.is_none() || self.model.learnt_label(account, message).await?.is_none())
+                // One damaged model must not fail the batch. A guess never replaces a label.
+                && (record.is_none() || !matches!(self.model.learnt_label(account, message).await, Ok(Some(_))))
             {
                 let until = now.saturating_add(self.delay().unwrap_or(DAY));
                 let new = Candidate { location, since: now, until, learnt: None };
