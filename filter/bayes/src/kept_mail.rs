@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Notify,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -125,6 +125,8 @@ pub(crate) struct KeptMail {
     pub(crate) delay: Mutex<Option<Duration>>,
     /// Signals a new check that is due before the next idle poll.
     pub(crate) scheduled: Notify,
+    /// End of the frequent polls that follow such a check.
+    pub(crate) busy_until: Mutex<Instant>,
     pub(crate) staged: Mutex<Staged>,
     pub(crate) has_staged: Notify,
     /// Held while staged candidates are written, so that a later location wins.
@@ -161,7 +163,7 @@ impl KeptMail {
     async fn admit_batch(&self, batch: &Staged) -> Result<(), StoreError> {
         let tables = &*self.model.shared;
         self.model.site_resets().await?;
-        let (now, wait) = (Timestamp::now(), self.first_wait());
+        let (now, mut shortest) = (Timestamp::now(), DAY);
         let accounts = BTreeSet::from_iter(batch.keys().map(|id| id.0));
         let keys = accounts.iter().copied().map(daily_key).collect();
         let used = DAILY_COUNTS.get_many(tables, keys).await?;
@@ -183,7 +185,10 @@ impl KeptMail {
                 // One damaged model must not fail the batch. A guess never replaces a label.
                 && (record.is_none() || !matches!(self.model.learnt_label(account, message).await, Ok(Some(_))))
             {
-                let until = now.saturating_add(self.delay().unwrap_or(DAY));
+                let period = self.delay().unwrap_or(DAY);
+                let wait = if self.is_early(account).await { EARLY_DELAY } else { period };
+                shortest = shortest.min(wait);
+                let until = now.saturating_add(period);
                 let new = Candidate { location, since: now, until, learnt: None };
                 changes.push(new.put(account, message));
                 changes.push(new.schedule(account, message, now.saturating_add(wait)));
@@ -191,11 +196,13 @@ impl KeptMail {
                 *used += 1;
             }
         }
-        self.write(changes).await?;
-        if wait <= IDLE_POLL {
+        // Also after an error, because a retry skips the candidates that were written.
+        let written = self.write(changes).await;
+        if shortest <= IDLE_POLL {
+            *self.busy_until.lock() = Instant::now() + IDLE_POLL;
             self.scheduled.notify_one();
         }
-        Ok(())
+        written
     }
 
     /// Number of messages that the account may still add today.
@@ -235,13 +242,13 @@ impl KeptMail {
             return Ok(false);
         }
         self.check_due(now).await?;
-        Ok(self.first_wait() <= IDLE_POLL)
+        Ok(self.is_busy())
     }
 
     /// Runs the checks that are due before `now`. One account's failure does not stop the others.
     pub(crate) async fn check_due(&self, now: Timestamp) -> Result<(), StoreError> {
         self.model.site_resets().await?;
-        let takeover = if self.first_wait() <= IDLE_POLL { BUSY_TAKEOVER } else { IDLE_TAKEOVER };
+        let takeover = if self.is_busy() { BUSY_TAKEOVER } else { IDLE_TAKEOVER };
         let overdue = time_key(Timestamp(now.0 - takeover.as_millis() as i64));
         let (mut unread, mut result) = (Some(time_key(now)), Ok(()));
         while let Some(end) = unread {
@@ -283,7 +290,7 @@ impl KeptMail {
         let locations =
             Vec::from_iter(checks.iter().filter_map(|one| Some(one.2.as_ref()?.location)));
         let kept = self.still_kept(account, &locations).await?;
-        let is_early = self.delay().is_none() && self.model.lacks_ham();
+        let is_early = self.is_early(account).await;
         let (mut changes, mut unlearnt, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         for (key, message, candidate, verdict) in checks {
             let Some(candidate) = candidate else {
@@ -369,9 +376,12 @@ impl KeptMail {
         *self.delay.lock()
     }
 
-    /// Time from an action to the first check, by the cached site model.
-    fn first_wait(&self) -> Duration {
-        self.delay().unwrap_or(if self.model.lacks_ham() { EARLY_DELAY } else { DAY })
+    async fn is_early(&self, account: AccountId) -> bool {
+        self.delay().is_none() && self.model.lacks_ham(account).await
+    }
+
+    fn is_busy(&self) -> bool {
+        self.delay().unwrap_or(DAY) <= IDLE_POLL || Instant::now() < *self.busy_until.lock()
     }
 
     async fn still_kept(

@@ -208,10 +208,16 @@ impl JunkClassifier {
         wants(&self.site) || wants(&own)
     }
 
-    /// True if the cached site model is new, and still takes guesses.
-    pub(crate) fn lacks_ham(&self) -> bool {
-        let counts = self.site.counts.read();
-        counts.wants_guesses() && counts.messages().1 < EARLY_HAM_MAX
+    /// True if the cached site model is new, and the account's ham is needed at once: by the site,
+    /// or by a user model that has spam. A user whose model is full has given the site enough.
+    pub(crate) async fn lacks_ham(&self, account: AccountId) -> bool {
+        let is_new = self.site.counts.read().messages().1 < EARLY_HAM_MAX;
+        if !is_new || !self.wants_guesses(account).await {
+            return false;
+        }
+        let (own, site_wants) = (self.user_copy(account), self.site.counts.read().wants_guesses());
+        let counts = own.counts.read();
+        counts.wants_guesses() && (site_wants || counts.messages().0 > 0)
     }
 
     /// Updates the cached site model, and returns the number of times that it has been reset.

@@ -111,6 +111,7 @@ impl JunkTrainer {
                 store: Arc::clone(&store),
                 delay: Mutex::new(delay),
                 scheduled: Notify::new(),
+                busy_until: Mutex::new(tokio::time::Instant::now()),
                 staged: Mutex::default(),
                 has_staged: Notify::new(),
                 admitting: tokio::sync::Mutex::default(),

@@ -168,18 +168,44 @@ async fn new_site_learns_read_mail_early_and_unlearns_what_is_not_kept() {
     assert_eq!(*rig.sink.heard.lock(), [(USER, None, JUNK)]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn site_without_spam_stops_learning_early_when_it_takes_no_more_guesses() {
-    let rig = Rig::new(None).await;
-    rig.add_read("INBOX", "Subject: before").await;
-    rig.trainer.flush().await;
+fn ham_samples(count: u8) -> Vec<TrainingSample> {
     let ham = |number: u8| TrainingSample {
         message: BlobHash([number; 32]),
         tokens: MessageTokens::from_message(b"Subject: agenda\r\n\r\n"),
         label: GOOD,
         is_guess: false,
     };
-    rig.model.learn(None, &Vec::from_iter((0..200).map(ham))).await.unwrap();
+    (0..count).map(ham).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn user_who_reports_spam_learns_early_at_a_full_site() {
+    let rig = Rig::new(None).await;
+    rig.model.learn(None, &ham_samples(210)).await.unwrap();
+    let spam = rig.add("INBOX", "Subject: offer", 1).await;
+    rig.mark(&spam, FlagUpdate::Add, "$Junk");
+    rig.trainer.flush().await;
+    rig.add_read("INBOX", "Subject: wanted").await;
+    assert_eq!(rig.learnt(HOUR).await, (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn reader_with_a_full_model_stops_learning_early() {
+    let rig = Rig::new(None).await;
+    rig.model.learn_privately(rig.account, &ham_samples(200)).await.unwrap();
+    rig.add_read("INBOX", "Subject: one more").await;
+    for (later, site_ham) in [(HOUR, 0), (25 * HOUR, 1)] {
+        assert_eq!(rig.learnt(later).await, (0, 200));
+        assert_eq!(rig.model.stats(None).await.unwrap().good, site_ham);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn site_without_spam_stops_learning_early_when_it_takes_no_more_guesses() {
+    let rig = Rig::new(None).await;
+    rig.add_read("INBOX", "Subject: before").await;
+    rig.trainer.flush().await;
+    rig.model.learn(None, &ham_samples(200)).await.unwrap();
     rig.add_read("INBOX", "Subject: after").await;
     assert_eq!(rig.learnt(HOUR).await, (0, 0));
     assert_eq!(rig.learnt(25 * HOUR).await, (0, 2));
