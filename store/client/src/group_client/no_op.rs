@@ -28,9 +28,10 @@ use crate::{
     wire::{self, GroupFailure, StoreRequestKind},
 };
 
-/// Timeout of the read barrier. After a timeout the operation is proposed normally, which handles
-/// failover and reports the delay.
+/// Timeouts of the read barrier, and of the whole check. After either, the operation is proposed
+/// normally, which handles failover and reports the delay.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(250);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 struct NoOpRequest {
@@ -104,7 +105,7 @@ impl GroupClient {
                 }
             }
         };
-        let mut deadline = CallDeadline::new(Instant::now(), self.deadline);
+        let mut deadline = CallDeadline::new(Instant::now(), CHECK_TIMEOUT);
         let effect = CallEffect::ConfirmsLeader;
         self.attempt_once(shard, effect, target, &mut deadline, &attempt).await.ok()?
     }
