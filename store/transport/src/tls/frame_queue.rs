@@ -5,13 +5,12 @@
 //! the frame's bytes. The exceptions are pings, which are rare; cancellations, whose request had a
 //! permit; and the final frame.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use mailrook_sizing::MemoryShare;
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt, BufWriter},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::Instant,
 };
 
 use super::frame::{Frame, HEADER_BYTES};
@@ -27,9 +26,6 @@ const GATHERED_BYTES: usize = 64 << 10;
 
 /// Number of frames dequeued at once.
 const BATCH_FRAMES: usize = 64;
-
-/// Time after a flush in which a further frame shows that the connection is under load.
-const BUSY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Error returned when the connection is closed.
 #[derive(Debug)]
@@ -103,7 +99,6 @@ impl FrameWriter {
     pub(crate) async fn write_to(mut self, output: impl AsyncWrite + Unpin) -> std::io::Result<()> {
         let mut output = BufWriter::with_capacity(GATHERED_BYTES, output);
         let mut batch = Vec::with_capacity(BATCH_FRAMES);
-        let (mut has_yielded, mut busy_until) = (false, Instant::now());
         while self.receiver.recv_many(&mut batch, BATCH_FRAMES).await > 0 {
             for queued in batch.drain(..) {
                 let QueuedFrame::Frame(frame, _room) = queued else {
@@ -112,14 +107,8 @@ impl FrameWriter {
                 output.write_all(&frame.header()).await?;
                 output.write_all(&frame.body).await?;
             }
-            // Under load, other runnable tasks are likely to add frames that can share this write.
-            if self.receiver.is_empty() && !has_yielded && Instant::now() < busy_until {
-                has_yielded = true;
-                tokio::task::yield_now().await;
-            }
             if self.receiver.is_empty() {
                 output.flush().await?;
-                (has_yielded, busy_until) = (false, Instant::now() + BUSY_INTERVAL);
             }
         }
         output.shutdown().await
