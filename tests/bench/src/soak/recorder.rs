@@ -15,7 +15,9 @@ pub(super) const MEMORY: &str = "anonymous memory (MiB)";
 pub(super) const FILES: &str = "open files";
 pub(super) const DISK: &str = "disk (MB)";
 pub(super) const CPU: &str = "CPU (cores)";
-pub(super) const JOB_CPU: &str = "background CPU per node (cores)";
+pub(super) const JOB_CPU: &str = "CPU of all nodes since the last sample (s)";
+/// The series of `JOB_CPU` for the whole processes.
+pub(super) const TOTAL: &str = "total";
 /// Failures in the report. The event log has all.
 const FAILURES_SHOWN_MAX: usize = 50;
 

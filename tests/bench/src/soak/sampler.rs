@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use mailrook_tests::harness::{ProcessTree, ResidentMemory};
 
-use super::recorder::{CPU, DISK, FILES, JOB_CPU, LATENCY_MAX, LATENCY_MEDIAN, MEMORY};
+use super::recorder::{CPU, DISK, FILES, JOB_CPU, LATENCY_MAX, LATENCY_MEDIAN, MEMORY, TOTAL};
 use super::run::{LiveNode, Run};
 use crate::overload::health;
 use crate::sample::median;
@@ -26,7 +26,7 @@ pub(super) struct Sampler {
     /// Last reading of each process's CPU time.
     cpu_ms: BTreeMap<u32, (Instant, u64)>,
     /// Last reading of each process's background jobs.
-    job_seconds: BTreeMap<u32, (Instant, JobSeconds)>,
+    job_seconds: BTreeMap<u32, JobSeconds>,
 }
 
 impl Sampler {
@@ -47,24 +47,25 @@ impl Sampler {
         self.sample_jobs(run)
     }
 
-    /// Samples each job's mean over the nodes that answer.
+    /// Samples the CPU seconds of each job and in total, summed over the nodes that report jobs.
     fn sample_jobs(&mut self, run: &Run) -> io::Result<()> {
-        let (mut cores, mut nodes) = (BTreeMap::<String, f64>::new(), 0_u32);
+        let mut used = JobSeconds::new();
         for node in run.nodes() {
             let Ok(page) = health::get_within(&node.space, "/metrics") else { continue };
-            let jobs = parse_job_seconds(&page);
-            let previous = self.job_seconds.insert(node.pid, (Instant::now(), jobs.clone()));
-            let Some((at, before)) = previous else { continue };
-            nodes += 1;
+            let mut jobs = parse_job_seconds(&page);
+            if jobs.is_empty() {
+                continue;
+            }
+            let cpu_ms = ProcessTree::new(vec![node.pid]).usage().cpu_ms;
+            jobs.insert(TOTAL.to_owned(), cpu_ms as f64 / 1e3);
+            // A restarted node has a new process ID, so it counts from zero.
+            let readings = self.job_seconds.entry(node.pid).or_default();
             for (job, seconds) in jobs {
-                let used = seconds - before.get(&job).copied().unwrap_or(0.0);
-                *cores.entry(job).or_default() += used / at.elapsed().as_secs_f64();
+                let before = readings.insert(job.clone(), seconds).unwrap_or(0.0);
+                *used.entry(job).or_default() += (seconds - before).max(0.0);
             }
         }
-        for (job, sum) in cores {
-            run.recorder.sample(JOB_CPU, &job, sum / f64::from(nodes))?;
-        }
-        Ok(())
+        used.iter().try_for_each(|(job, &seconds)| run.recorder.sample(JOB_CPU, job, seconds))
     }
 
     fn sample_node(&mut self, run: &Run, node: &LiveNode) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::ensure;
 use super::options::Options;
-use super::recorder::{CPU, DISK, FILES, JOB_CPU, MEMORY, Record, Series};
+use super::recorder::{CPU, DISK, FILES, JOB_CPU, MEMORY, Record, Series, TOTAL};
 use crate::sample::median;
 
 /// The node that is never restarted.
@@ -18,6 +18,8 @@ pub(super) const LEVEL_METRICS: [(&str, f64); 2] = [(MEMORY, 8.0), (FILES, 16.0)
 const LEVEL_SECONDS_MIN: f64 = 1_800.0;
 const RATE_SHARE_MIN: f64 = 0.8;
 const OPERATIONS_PER_ERROR_MIN: usize = 1_000;
+/// Jobs with a smaller share of the CPU are folded into one row.
+const JOB_SHARE_MIN: f64 = 0.005;
 
 /// Checks that a metric is level in the second half of the users' `period`.
 pub(super) fn level(
@@ -87,18 +89,42 @@ pub(super) fn key_figures(record: &Record, period: &Range<f64>) -> String {
     let p99 = latencies.get(latencies.len() * 99 / 100).copied().unwrap_or(f64::NAN);
     let erasures = record.events.iter().filter(|event| event.name == "erase");
     let erasures: Vec<f64> = erasures.map(|event| event.end - event.start).collect();
-    let mut text = format!(
+    let text = format!(
         "under load, a node's CPU is {:.3} cores in the median and {:.3} in the mean; \
          users' p99 is {p99:.1} ms; erasures took {erasures:.0?} s",
         median(&cpu).0,
         mean(&cpu)
     );
-    for (job, points) in series(JOB_CPU) {
-        let cores = inside(points);
-        let (middle, average) = (median(&cores).0, mean(&cores));
-        let _ = write!(text, "\n  {job}: median {middle:.4}, mean {average:.4} cores per node");
+    text + &job_table(series(JOB_CPU), period)
+}
+
+/// Table of the background jobs' CPU time in `period`. Empty if the nodes report none.
+fn job_table(series: &Series, period: &Range<f64>) -> String {
+    let sum = |points: &[(f64, f64)]| -> f64 {
+        points.iter().filter(|point| period.contains(&point.0)).map(|point| point.1).sum()
+    };
+    let total = series.get(TOTAL).map_or(0.0, |points| sum(points));
+    if total <= 0.0 {
+        return String::new();
     }
-    text
+    let mut rows: Vec<(&str, f64)> = Vec::new();
+    let (mut others, mut unexplained) = (0.0, total);
+    for (job, points) in series.iter().filter(|(job, _)| job.as_str() != TOTAL) {
+        let seconds = sum(points);
+        unexplained -= seconds;
+        if seconds < total * JOB_SHARE_MIN {
+            others += seconds;
+        } else {
+            rows.push((job.as_str(), seconds));
+        }
+    }
+    rows.sort_by(|a, b| b.1.total_cmp(&a.1));
+    rows.extend([("others", others), ("not in a job", unexplained)]);
+    let mut table = String::from("\n\n| job | CPU under load (s) | share |\n|---|---|---|\n");
+    for (job, seconds) in rows {
+        let _ = writeln!(table, "| {job} | {seconds:.1} | {:.1} % |", seconds / total * 100.0);
+    }
+    table
 }
 
 /// Table of latencies and resources over the whole run.
@@ -114,7 +140,7 @@ pub(super) fn summary(record: &Record) -> String {
     for (name, latencies) in &record.latencies {
         row(format!("{name} (ms)"), latencies.clone());
     }
-    for metric in [MEMORY, FILES, DISK, CPU, JOB_CPU] {
+    for metric in [MEMORY, FILES, DISK, CPU] {
         for (node, points) in record.samples.get(metric).into_iter().flatten() {
             row(format!("{node}, {metric}"), points.iter().map(|point| point.1).collect());
         }
@@ -125,6 +151,25 @@ pub(super) fn summary(record: &Record) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn job_table_ranks_the_jobs_under_load_and_folds_small_ones() {
+        let period = 10.0..20.0;
+        let jobs =
+            [(TOTAL, 100.0), ("clock", 0.4), ("purge", 0.3), ("backup", 0.6), ("scrub", 9.0)];
+        let series = Series::from(jobs.map(|(job, seconds)| {
+            (job.to_owned(), vec![(5.0, 50.0), (10.0, seconds), (15.0, seconds)])
+        }));
+        let table = job_table(&series, &period);
+        let expected = [
+            "| scrub | 18.0 | 9.0 % |",
+            "| backup | 1.2 | 0.6 % |",
+            "| others | 1.4 | 0.7 % |",
+            "| not in a job | 179.4 | 89.7 % |",
+        ];
+        assert_eq!(table.lines().skip(4).collect::<Vec<_>>(), expected);
+        assert_eq!(job_table(&Series::new(), &period), "");
+    }
 
     #[test]
     fn leak_fails_the_verdict_but_warm_up_and_spikes_pass() {
