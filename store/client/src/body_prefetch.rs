@@ -5,7 +5,6 @@
 //! turn of the bulk pool, after its reads have released the store. On an otherwise idle server,
 //! further batches run on [`SpareCores`].
 
-mod batch_buffer;
 mod disk_slots;
 
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -23,10 +22,7 @@ use tokio::{
 };
 
 pub(crate) use self::disk_slots::DiskSlots;
-use self::{
-    batch_buffer::BatchBuffer,
-    disk_slots::{AccountSlots, ReadTimer},
-};
+use self::disk_slots::{AccountSlots, ReadTimer};
 use crate::{
     StoreClient,
     body_reads::BodyRange,
@@ -129,7 +125,7 @@ impl Batch {
         if let Some(previous) = previous {
             let _closed = previous.await;
         }
-        let mut spare_core = self.borrow_spare_core().filter(|_| !self.slots.is_disk_bound());
+        let mut spare_core = self.borrow_spare_core();
         let next = spare_core.is_none().then_some(next);
         let mut reads: Vec<BoxFuture<'static, Result<StoredRanges, GroupError>>> = Vec::new();
         let mut at = 0;
@@ -138,7 +134,7 @@ impl Batch {
             let (batch, core) = (Arc::clone(&self), spare_core.take());
             if self.slots.is_disk_bound() {
                 let end = self.ranges.len().min(at + self.slots.ranges_per_thread());
-                reads.push(start(slot, move || batch.read(at..end, false)));
+                reads.push(start(slot, move || batch.read(at..end, |_| false)));
                 at = end;
                 continue;
             }
@@ -156,9 +152,6 @@ impl Batch {
         for read in reads {
             stored.extend(read.await?);
         }
-        if let Some(core) = self.borrow_spare_core() {
-            return start(core, move || Ok(self.decode(stored))).await;
-        }
         let pool = self.client.inner.bulk_pool.clone();
         let turn = timeout(POOL_WAIT_MAX, pool.turn(self.account, self.raw_len())).await;
         match turn {
@@ -170,7 +163,7 @@ impl Batch {
     /// Takes a spare core if nobody else needs it.
     fn borrow_spare_core(&self) -> Option<OwnedSemaphorePermit> {
         let inner = &self.client.inner;
-        let is_idle = !self.slots.is_disk_slow()
+        let is_idle = !self.slots.is_disk_bound()
             && inner.loads.is_alone(self.account, QUIET_TIME_MIN)
             && inner.loads.are_peers_quiet(PEER_QUIET_TIME_MIN);
         if !is_idle {
@@ -186,7 +179,7 @@ impl Batch {
         first: usize,
         has_core: bool,
     ) -> Result<SequentialRead, GroupError> {
-        let stored = self.read(first..self.ranges.len(), true)?;
+        let stored = self.read(first..self.ranges.len(), AccountSlots::is_disk_bound)?;
         if stored.len() == self.ranges.len() {
             let pool = &self.client.inner.bulk_pool;
             let turn = match has_core {
@@ -200,15 +193,19 @@ impl Batch {
         Ok(SequentialRead::Stored(stored))
     }
 
-    /// Reads these ranges, or with `may_stop` only until the account is disk-bound. This call blocks.
-    fn read(&self, numbers: Range<usize>, may_stop: bool) -> Result<StoredRanges, GroupError> {
+    /// Reads the first of these ranges, and further ones until `should_stop`. This call blocks.
+    fn read(
+        &self,
+        numbers: Range<usize>,
+        should_stop: fn(&AccountSlots) -> bool,
+    ) -> Result<StoredRanges, GroupError> {
         self.replica.read_with_time(|state, _time_ms| {
             let (mut stored, mut timer) = (Vec::new(), ReadTimer::start());
             for (hash, range) in &self.ranges[numbers] {
                 stored.push(load_body_range(state, hash, range).ok().flatten());
                 self.client.count_body_read();
                 self.slots.record_read(timer.lap());
-                if may_stop && self.slots.is_disk_bound() {
+                if should_stop(&self.slots) {
                     break;
                 }
             }
@@ -222,16 +219,10 @@ impl Batch {
         let bytes = chunks.map(LoadedChunk::stored_len).sum();
         let loads = &self.client.inner.loads;
         loads.record_request(self.account, self.shard, bytes);
-        let (mut buffer, mut spans) = (BatchBuffer::new(self.raw_len()), Vec::new());
-        for (chunks, (_, range)) in stored.into_iter().zip(&self.ranges) {
-            let from = buffer.0.len();
-            match chunks.map(|chunks| decode_body_range(chunks, range.clone(), &mut buffer.0)) {
-                Some(Ok(())) => spans.push(from..buffer.0.len()),
-                _ => break,
-            }
-        }
-        let decoded = Bytes::from_owner(buffer);
-        spans.into_iter().map(|span| decoded.slice(span)).collect()
+        let read = stored.into_iter().zip(&self.ranges);
+        read.map_while(|(chunks, (_, range))| decode_body_range(chunks?, range.clone()).ok())
+            .map(Bytes::from)
+            .collect()
     }
 
     fn raw_len(&self) -> usize {

@@ -50,9 +50,7 @@ impl StoreClient {
         let chunks = chunks.ok_or_else(missing)?;
         let bytes = chunks.iter().map(LoadedChunk::stored_len).sum();
         self.inner.loads.record_request(account, shard, bytes);
-        let mut body = Vec::new();
-        decode_body_range(chunks, start..end, &mut body)?;
-        Ok(body.into())
+        decode_body_range(chunks, start..end).map(Bytes::from)
     }
 
     /// Reads from the local replica without a barrier. If that is slow or damaged, or lacks the body,

@@ -85,9 +85,7 @@ impl Replica {
                     window = read_window(at, &ranges[index..]);
                     let chunks = self.read(|view| load_body_range(view, &hash, &window))?;
                     let chunks = chunks.ok_or_else(|| replica_error("the body does not exist"))?;
-                    decoded.clear();
-                    decode_body_range(chunks, window.clone(), &mut decoded)
-                        .map_err(replica_error)?;
+                    decoded = decode_body_range(chunks, window.clone()).map_err(replica_error)?;
                 }
                 let rest = decoded.get((at - window.start) as usize..).unwrap_or_default();
                 if rest.is_empty() {

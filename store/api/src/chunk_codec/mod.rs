@@ -1,7 +1,6 @@
 //! Encoding of bodies as chunks. Each chunk decodes by itself, whatever the codecs of the others.
 
 mod base64_lines;
-mod decoder;
 mod lz4;
 mod split;
 #[cfg(test)]
@@ -62,10 +61,7 @@ pub fn to_legacy_chunk(chunk: &BodyChunk) -> Result<BodyChunk, StoreError> {
 /// # Errors
 /// [`StoreError::Internal`] if the chunk is damaged.
 pub fn decompress_chunk(chunk: BodyChunk) -> Result<Vec<u8>, StoreError> {
-    match chunk.codec {
-        BodyChunkCodec::Raw => Ok(chunk.bytes),
-        _ => raw_chunk(&chunk).map(Cow::into_owned),
-    }
+    decompress_at_least(chunk, BodyChunk::RAW_LEN)
 }
 
 /// Decompresses a chunk, or borrows one that is not compressed.
@@ -83,56 +79,70 @@ pub fn copy_body_range(
     start: u32,
     end: u32,
 ) -> Result<Vec<u8>, StoreError> {
-    let mut bytes = Vec::new();
-    decode_chunks(chunks.into_iter().map(LoadedChunk::from), first, start..end, &mut bytes)?;
-    Ok(bytes)
+    decode_chunks(chunks.into_iter().map(LoadedChunk::from), first, start..end)
 }
 
-/// Appends a range of a body to `out`, from the chunks that were loaded for it.
+/// Decodes a range of a body from the chunks that were loaded for it.
 ///
 /// # Errors
-/// [`StoreError::Internal`] if a chunk is damaged. A part of the range may have been appended.
+/// [`StoreError::Internal`] if a chunk is damaged.
 pub fn decode_body_range(
     chunks: Vec<LoadedChunk>,
     range: Range<u32>,
-    out: &mut Vec<u8>,
-) -> Result<(), StoreError> {
+) -> Result<Vec<u8>, StoreError> {
     let first = range.start / BodyChunk::RAW_LEN as u32;
-    decode_chunks(chunks.into_iter(), first, range, out)
+    decode_chunks(chunks.into_iter(), first, range)
 }
 
 fn decode_chunks(
     chunks: impl Iterator<Item = LoadedChunk>,
     first: u32,
     range: Range<u32>,
-    out: &mut Vec<u8>,
-) -> Result<(), StoreError> {
+) -> Result<Vec<u8>, StoreError> {
     let range = range.start as usize..range.end as usize;
-    for (index, loaded) in chunks.enumerate() {
+    let mut bytes = Vec::new();
+    for (index, chunk) in chunks.enumerate() {
         let chunk_start = (first as usize + index) * BodyChunk::RAW_LEN;
-        let within = overlap(&range, chunk_start, usize::MAX);
-        match loaded.chunk.codec {
-            BodyChunkCodec::Split => split::decode(loaded.split(), &within, out)?,
-            BodyChunkCodec::Zstd => zstd::decompress(&loaded.chunk.bytes, &within, out)?,
-            BodyChunkCodec::Raw | BodyChunkCodec::Lz4 => {
-                let raw = decode(&loaded.chunk, within.end)?;
-                out.extend_from_slice(&raw[overlap(&within, 0, raw.len())]);
-            }
+        let raw = decode_within(chunk, overlap(&range, chunk_start, usize::MAX))?;
+        match bytes.is_empty() {
+            // Most bodies are one chunk.
+            true => bytes = raw,
+            false => bytes.extend_from_slice(&raw),
         }
     }
-    Ok(())
+    Ok(bytes)
+}
+
+/// Decodes `range` of one chunk's raw bytes, or less at its end.
+fn decode_within(loaded: LoadedChunk, range: Range<usize>) -> Result<Vec<u8>, StoreError> {
+    if loaded.chunk.codec == BodyChunkCodec::Split {
+        return split::decode(loaded.split(), &range);
+    }
+    let raw = decompress_at_least(loaded.chunk, range.end)?;
+    let wanted = overlap(&range, 0, raw.len());
+    Ok(match wanted.len() == raw.len() {
+        true => raw,
+        false => raw[wanted].to_vec(),
+    })
+}
+
+fn decompress_at_least(chunk: BodyChunk, wanted: usize) -> Result<Vec<u8>, StoreError> {
+    match chunk.codec {
+        BodyChunkCodec::Raw => Ok(chunk.bytes),
+        _ => decode(&chunk, wanted).map(Cow::into_owned),
+    }
 }
 
 /// Decodes a chunk, but may stop after `wanted` bytes.
 fn decode(chunk: &BodyChunk, wanted: usize) -> Result<Cow<'_, [u8]>, StoreError> {
-    let (mut raw, range) = (Vec::new(), 0..wanted);
     match chunk.codec {
-        BodyChunkCodec::Raw => return Ok(Cow::Borrowed(&chunk.bytes)),
-        BodyChunkCodec::Lz4 => raw = lz4::decompress(&chunk.bytes, wanted)?,
-        BodyChunkCodec::Zstd => zstd::decompress(&chunk.bytes, &range, &mut raw)?,
-        BodyChunkCodec::Split => split::decode(SplitChunk::decode(&chunk.bytes), &range, &mut raw)?,
+        BodyChunkCodec::Raw => Ok(Cow::Borrowed(&chunk.bytes)),
+        BodyChunkCodec::Lz4 => lz4::decompress(&chunk.bytes, wanted).map(Cow::Owned),
+        BodyChunkCodec::Zstd => zstd::decompress(&chunk.bytes).map(Cow::Owned),
+        BodyChunkCodec::Split => {
+            split::decode(SplitChunk::decode(&chunk.bytes), &(0..wanted)).map(Cow::Owned)
+        }
     }
-    Ok(Cow::Owned(raw))
 }
 
 /// Allocates an output buffer. `vec![0; len]` would call `calloc`, and jemalloc zeroes a large

@@ -6,13 +6,13 @@
 //! The layout of a [`SplitChunk`] is a postcard list with one [`Placement`] per part, followed by
 //! the remaining text as a zstd frame. Each part is a zstd frame too.
 
-use std::ops::Range;
+use std::{cell::RefCell, ops::Range};
 
 use mailrook_shard::{BodyChunk, BodyChunkCodec, SplitChunk};
 use mailrook_types::{BodyPart, PartContent};
 use serde::{Deserialize, Serialize};
 
-use super::{base64_lines::LineFormat, damaged, decoder::Decoder, overlap, zstd};
+use super::{base64_lines::LineFormat, damaged, overlap, zstd};
 use crate::StoreError;
 
 /// Base64 characters per part, which decode to 48 KiB. A chunk overlaps at most five parts of one
@@ -21,6 +21,19 @@ const PART_CHARS: usize = 64 << 10;
 
 /// Minimum encoded size of an attachment to cut out. A part's keys and records take about 300 bytes.
 pub const ATTACHMENT_LEN_MIN: usize = 4 << 10;
+
+thread_local! {
+    // Reused, because new buffers must be zeroed.
+    static SCRATCH: RefCell<Scratch> = RefCell::default();
+}
+
+/// Intermediate buffers of the decoder.
+#[derive(Default)]
+struct Scratch {
+    text: Vec<u8>,
+    part: Vec<u8>,
+    base64: Vec<u8>,
+}
 
 /// Piece of an attachment.
 pub(super) struct Part {
@@ -110,31 +123,28 @@ pub(super) fn encode(raw: &[u8], start: usize, parts: &[Part]) -> Option<BodyChu
     Some(BodyChunk { codec: BodyChunkCodec::Split, bytes: chunk.encode() })
 }
 
-/// Appends `range` of a chunk's raw bytes, or less at its end. Parts outside it may be empty.
+/// Decodes `range` of a chunk's raw bytes, or less at its end. Parts outside it may be empty.
 pub(super) fn decode(
     chunk: Option<SplitChunk<'_>>,
     range: &Range<usize>,
-    raw: &mut Vec<u8>,
-) -> Result<(), StoreError> {
+) -> Result<Vec<u8>, StoreError> {
     let chunk = chunk.ok_or_else(invalid)?;
-    Decoder::with(|decoder| decode_with(chunk, range, decoder, raw))
+    SCRATCH.with_borrow_mut(|scratch| decode_with(chunk, range, scratch))
 }
 
 fn decode_with(
     chunk: SplitChunk<'_>,
     range: &Range<usize>,
-    decoder: &mut Decoder,
-    raw: &mut Vec<u8>,
-) -> Result<(), StoreError> {
+    scratch: &mut Scratch,
+) -> Result<Vec<u8>, StoreError> {
     let (placements, frame) = mailrook_kv::decode_prefix::<Vec<Placement>>(chunk.layout)
         .map_err(|error| damaged(&error))?;
-    let mut text = zstd::decompress_into(&mut decoder.context, frame, &mut decoder.text)?;
+    let mut text = zstd::decompress_into(frame, &mut scratch.text)?;
     let len = text.len() + chunk.base64_len as usize;
     if len > BodyChunk::RAW_LEN || placements.len() != chunk.parts.len() {
         return Err(invalid());
     }
-    raw.reserve(overlap(range, 0, len).len());
-    let mut at = 0_usize;
+    let (mut raw, mut at) = (Vec::with_capacity(overlap(range, 0, len).len()), 0_usize);
     for (placement, part) in placements.into_iter().zip(chunk.parts) {
         let before = text.split_off(..placement.text_len).ok_or_else(invalid)?;
         raw.extend_from_slice(&before[overlap(range, at, before.len())]);
@@ -145,16 +155,16 @@ fn decode_with(
         }
         let wanted = overlap(range, at, visible.len());
         if !wanted.is_empty() {
-            let bytes = zstd::decompress_into(&mut decoder.context, part, &mut decoder.part)?;
+            let bytes = zstd::decompress_into(part, &mut scratch.part)?;
             let wanted = visible.start + wanted.start..visible.start + wanted.end;
-            if format.encode(bytes, &wanted, &mut decoder.base64, raw) < visible.end {
+            if format.encode(bytes, &wanted, &mut scratch.base64, &mut raw) < visible.end {
                 return Err(invalid());
             }
         }
         at += visible.len();
     }
     raw.extend_from_slice(&text[overlap(range, at, text.len())]);
-    (at + text.len() == len).then_some(()).ok_or_else(invalid)
+    (at + text.len() == len).then_some(raw).ok_or_else(invalid)
 }
 
 fn invalid() -> StoreError {

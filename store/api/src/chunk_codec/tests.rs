@@ -114,9 +114,7 @@ const SAMPLE: &[u8] = b"\x09\0\0\0\x12\0\0\0\x01\x01\x02\x04\x01\x01\x0a\
     \x0e\0\0\0\x28\xb5\x2f\xfd\x20\x05\x29\0\0hello";
 
 fn decode_split(bytes: &[u8]) -> Result<Vec<u8>, StoreError> {
-    let mut raw = Vec::new();
-    split::decode(SplitChunk::decode(bytes), &(0..usize::MAX), &mut raw)?;
-    Ok(raw)
+    split::decode(SplitChunk::decode(bytes), &(0..usize::MAX))
 }
 
 #[test]
@@ -130,8 +128,7 @@ fn every_range_decodes_from_the_parts_that_it_overlaps() {
             if !overlaps {
                 chunk.parts[0] = &[];
             }
-            let mut read = Vec::new();
-            split::decode(Some(chunk), &(start..end), &mut read).unwrap();
+            let read = split::decode(Some(chunk), &(start..end)).unwrap();
             assert_eq!(read, raw[start..end]);
         }
     }

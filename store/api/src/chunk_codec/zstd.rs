@@ -1,11 +1,11 @@
 //! Single zstd frames (RFC 8878) of at most one chunk.
 
-use std::{cell::RefCell, ops::Range};
+use std::cell::RefCell;
 
 use mailrook_shard::BodyChunk;
 use zstd_safe::{CCtx, CParameter, DCtx};
 
-use super::{damaged, decoder::Decoder, overlap, reuse, zeroed};
+use super::{damaged, reuse, zeroed};
 use crate::StoreError;
 
 /// Compression level of bodies. A change needs no feature level, but a part is shared only with
@@ -19,6 +19,7 @@ const MATCH_LEN_MIN: u32 = 6;
 thread_local! {
     // Reused, because a new context must allocate and clear its tables.
     static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
 }
 
 /// Returns `None` if the library cannot allocate memory.
@@ -35,22 +36,14 @@ pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-/// Appends `range` of a frame's content, or less at its end. A reused buffer saves zeroing `out`.
-pub(super) fn decompress(
-    frame: &[u8],
-    range: &Range<usize>,
-    out: &mut Vec<u8>,
-) -> Result<(), StoreError> {
-    Decoder::with(|decoder| {
-        let raw = decompress_into(&mut decoder.context, frame, &mut decoder.text)?;
-        out.extend_from_slice(&raw[overlap(range, 0, raw.len())]);
-        Ok(())
-    })
+pub(super) fn decompress(frame: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let mut raw = Vec::new();
+    decompress_into(frame, &mut raw)?;
+    Ok(raw)
 }
 
 /// Decompresses to the start of `buffer`, which grows if necessary.
 pub(super) fn decompress_into<'b>(
-    context: &mut DCtx<'_>,
     frame: &[u8],
     buffer: &'b mut Vec<u8>,
 ) -> Result<&'b [u8], StoreError> {
@@ -59,8 +52,8 @@ pub(super) fn decompress_into<'b>(
         _ => return Err(damaged(&"invalid zstd frame header")),
     };
     // The library fails unless the content has the stated size.
-    context
-        .decompress(&mut *raw, frame)
+    DECOMPRESSOR
+        .with_borrow_mut(|context| context.decompress(&mut *raw, frame))
         .map_err(|code| damaged(&zstd_safe::get_error_name(code)))?;
     Ok(&*raw)
 }

@@ -42,7 +42,8 @@ const SCORE_MAX: u32 = 48;
 /// Time for which a thread should wait for its ranges, in microseconds: twenty thread switches.
 const THREAD_WAIT_US: u32 = 1_000;
 
-/// A longer wait raises the latency by 1/N of the difference: four of 20 ms make a disk slow.
+/// A wait above the estimated latency raises it by this fraction of the difference. Four waits of
+/// 20 ms make a disk slow again.
 const LATENCY_RISE_DIVISOR: u32 = 128;
 
 /// Prefetching threads of a process.
