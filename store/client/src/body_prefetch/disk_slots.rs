@@ -1,7 +1,7 @@
 //! Threads for prefetching, which accounts share fairly, and the decision to use many of them.
 //!
 //! RocksDB cannot tell whether bytes are in the page cache. An account is therefore *disk-bound* while
-//! the threads of its recent reads have slept. The disk's latency is estimated from the shortest recent
+//! the threads of its recent reads have slept. The disk's latency is estimated mainly from the short
 //! waits: the others include queueing for the disk or a core, which more threads would make worse.
 
 use std::{
@@ -45,6 +45,9 @@ const THREAD_WAIT_US: u32 = 1_000;
 /// A wait above the estimated latency raises it by this fraction of the difference. Four waits of
 /// 20 ms make a disk slow again.
 const LATENCY_RISE_DIVISOR: u32 = 128;
+
+/// The same for a wait below it. A slow disk stays slow through a few short waits, such as for a lock.
+const LATENCY_FALL_DIVISOR: u32 = 8;
 
 /// Prefetching threads of a process.
 pub(crate) struct DiskSlots {
@@ -133,8 +136,9 @@ impl AccountSlots {
     fn record_latency(&self, waited: Duration) {
         let waited_us = u32::try_from(waited.max(THREAD_SWITCH).as_micros()).unwrap_or(u32::MAX);
         let before = self.latency_us.load(Relaxed);
-        let risen = before + waited_us.saturating_sub(before).div_ceil(LATENCY_RISE_DIVISOR);
-        self.latency_us.store(risen.min(waited_us).min(THREAD_WAIT_US), Relaxed);
+        let rise = waited_us.saturating_sub(before).div_ceil(LATENCY_RISE_DIVISOR);
+        let fall = before.saturating_sub(waited_us).div_ceil(LATENCY_FALL_DIVISOR);
+        self.latency_us.store((before + rise - fall).min(THREAD_WAIT_US), Relaxed);
     }
 }
 
@@ -189,10 +193,11 @@ mod tests {
             (slots.ranges_per_thread(), slots.is_disk_slow())
         };
         assert_eq!(after(&[20_000; 2]), (1, true));
-        assert_eq!(after(&[100]), (10, false));
+        assert_eq!(after(&[100; 4]), (1, true));
+        assert_eq!(after(&[100; 64]), (10, false));
         // Waits for a busy core do not make the disk slow.
         assert_eq!(after(&[2_000; 8]), (4, false));
-        assert_eq!(after(&[0]), (20, false));
+        assert_eq!(after(&[0; 64]), (20, false));
         assert_eq!(after(&[20_000; 4]), (1, true));
     }
 
