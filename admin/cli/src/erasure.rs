@@ -39,7 +39,8 @@ fn text(report: &ErasureReport) -> String {
             (counted(kept.messages, "message", "messages"), human_bytes(kept.bytes));
         lines.push(format!(
             "Kept mail, which users can restore, is not erased: {messages} ({size}) at the last count.\n  \
-             To end it, run `mailrook autoexpunge set --keep-deleted none`, and repeat the erasure."
+             To end one account's, run `mailrook autoexpunge set --account ADDRESS --keep-deleted none`, \
+             and repeat the erasure."
         ));
         if kept.held_messages > 0 {
             lines.push(format!(
