@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mailrook_call_context::StaleReads;
 use mailrook_store_api::Mailstore;
 use mailrook_types::Feature;
 
@@ -57,7 +58,8 @@ pub async fn play(
 ) -> Result<RunResult, Failure> {
     let cluster = Cluster::new(Chance::of(seed, 2));
     let front = FrontEnd::new(Arc::clone(&cluster), Chance::of(seed, 3).percent(50)).await;
-    if Chance::of(seed, 4).percent(50) {
+    let is_upgraded = Chance::of(seed, 4).percent(50);
+    if is_upgraded {
         crate::client::rig::raise_level(&front.store, Feature::NoOpChecks.level()).await;
         assert!(front.store.has_feature(Feature::NoOpChecks).await.unwrap());
     }
@@ -66,7 +68,7 @@ pub async fn play(
         front.deliver(&text).await;
     }
     cluster.set_fault_profile(fault_profile);
-    let played = play_at(&front, fault_profile, script).await;
+    let played = play_at(&front, is_upgraded, fault_profile, script).await;
     cluster.set_fault_profile(FaultProfile::NoFaults);
     cluster.end();
     played
@@ -74,6 +76,7 @@ pub async fn play(
 
 async fn play_at(
     front: &FrontEnd,
+    has_stale_reads: bool,
     fault_profile: FaultProfile,
     mut script: Script,
 ) -> Result<RunResult, Failure> {
@@ -83,6 +86,10 @@ async fn play_at(
     }
     let (mut actions, mut outcomes) = (Vec::new(), Vec::new());
     for number in 0..ACTS {
+        // Whether FETCH serves a message that was just expunged would depend on the faults' delays.
+        if has_stale_reads {
+            tokio::time::sleep(StaleReads::AGE_MAX).await;
+        }
         let action = match &mut script {
             Script::Made(generator) => generator.next(&sessions),
             Script::Given(given) => given[number].clone(),

@@ -69,6 +69,7 @@ async fn write_takes_effect_although_a_lagging_follower_expects_none() {
     other.command("STORE 1:2 +FLAGS (\\Deleted)").await;
     imap.command("STORE 1 -FLAGS (\\Deleted)").await;
     imap.command("EXPUNGE").await;
+    other.command("NOOP").await;
     let (output, _) = other.command("UID SEARCH UID 1:3").await;
     assert!(output.contains("* SEARCH 1 3\r"), "{output}");
     front.cluster.end();
