@@ -42,10 +42,6 @@ const WRITE_BYTES_PER_BASE_LEVEL_BYTE: u64 = 4;
 /// keys follow its old ones, and a compaction can skip old keys only as whole files.
 const TABLE_FILE_BYTES: u64 = 4 << 20;
 
-/// Level-0 files of the body index that start a compaction, which rewrites the whole index: its keys
-/// are random. Lookups skip these files by their Bloom filters, and writes slow down only at 20.
-const BODY_LEVEL_ZERO_FILES: i32 = 10;
-
 /// RocksDB's default limit of one compaction, which would otherwise shrink with the files.
 const COMPACTION_INPUT_BYTES_MAX: u64 = 1600 << 20;
 
@@ -250,7 +246,6 @@ impl RocksDbEngine {
                 options.set_blob_compression_type(DBCompressionType::None);
                 // Enabled only for manual compactions: see `blob_garbage`.
                 options.set_enable_blob_gc(false);
-                options.set_level_zero_file_num_compaction_trigger(BODY_LEVEL_ZERO_FILES);
                 options
             }
         };
