@@ -160,6 +160,7 @@ features! {
     TableBatchReads = 16, "reading several table entries in one call";
     SharedTermChecks = 16, "confirming the terms of several shards in one request";
     NoOpChecks = 16, "answering a follower's write without a log entry";
+    ColdTier = 16, "the cold tier";
 }
 
 impl Feature {

@@ -40,6 +40,9 @@ impl StoreError {
     /// Text of [`StoreError::Unavailable`] for a large command that got no turn. It is meant for users.
     pub const OVERLOADED: &'static str =
         "this account or its shard has too many large commands waiting, try again later";
+
+    /// Text of [`StoreError::Unavailable`] for a read that needs the cold tier. It is meant for users.
+    pub const COLD_TIER: &'static str = "old attachments cannot be read right now, try again later";
 }
 
 impl From<OutOfMemory> for StoreError {

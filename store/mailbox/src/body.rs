@@ -31,10 +31,10 @@ pub(crate) fn chunks(
     hash: &BlobHash,
     first: u32,
     count: u32,
-) -> Result<Option<Vec<BodyChunk>>, KvError> {
+) -> Result<Option<Vec<LoadedChunk>>, KvError> {
     // A legacy inline chunk is stored under the hash alone, and only if the body record exists.
     if (first, count) == (0, 1)
-        && let Some(chunk) = stored_chunk::get(view, &key::chunk(hash, None, 0))?
+        && let Some(chunk) = stored_chunk::load(view, &key::chunk(hash, None, 0), None)?
     {
         return Ok(Some(vec![chunk]));
     }
@@ -43,14 +43,14 @@ pub(crate) fn chunks(
     };
     let mut chunks = Vec::new();
     for number in first..first.saturating_add(count).min(record.chunks) {
-        let chunk = stored_chunk::get(view, &record.chunk_key(hash, number))?;
+        let chunk = stored_chunk::load(view, &record.chunk_key(hash, number), None)?;
         chunks.push(chunk.ok_or(Damage("a chunk of a body is missing"))?);
     }
     Ok(Some(chunks))
 }
 
 /// Reads the chunks that cover a range of a body, without the attachment parts outside it. Returns
-/// `None` if the body does not exist.
+/// `None` if the body does not exist. The caller reads their [cold](LoadedChunk::cold) parts.
 ///
 /// # Errors
 /// Reading fails, or a value that the range needs is damaged.
@@ -62,15 +62,25 @@ pub fn load_body_range(
     let Some(record) = find(view, hash)? else {
         return Ok(None);
     };
-    let chunk_len = BodyChunk::RAW_LEN as u32;
     let mut chunks = Vec::new();
-    for number in range.start / chunk_len..range.end.div_ceil(chunk_len).min(record.chunks) {
-        let in_chunk = |offset: u32| offset.saturating_sub(number * chunk_len) as usize;
-        let within = in_chunk(range.start)..in_chunk(range.end);
+    for (number, within) in chunk_ranges(&record, range) {
         let chunk = stored_chunk::load(view, &record.chunk_key(hash, number), Some(within))?;
         chunks.push(chunk.ok_or(Damage("a chunk of a body is missing"))?);
     }
     Ok(Some(chunks))
+}
+
+/// Returns the number of each chunk that covers a range of a body, and that range relative to it.
+pub(crate) fn chunk_ranges(
+    record: &BodyRecord,
+    range: &Range<u32>,
+) -> impl Iterator<Item = (u32, Range<usize>)> {
+    let chunk_len = BodyChunk::RAW_LEN as u32;
+    let numbers = range.start / chunk_len..range.end.div_ceil(chunk_len).min(record.chunks);
+    numbers.map(move |number| {
+        let in_chunk = |offset: u32| offset.saturating_sub(number * chunk_len) as usize;
+        (number, in_chunk(range.start)..in_chunk(range.end))
+    })
 }
 
 fn find_upload(view: &dyn WriteView, id: UploadId) -> Result<Option<UploadRecord>, KvError> {
@@ -136,8 +146,8 @@ pub(crate) fn read_upload(
     let mut bytes = Vec::new();
     for number in 0..digests.len() as u32 {
         let key = key::chunk(&BlobHash([0; 32]), Some(id), number);
-        let chunk = stored_chunk::get(view.as_read_view(), &key)?;
-        let chunk = chunk.ok_or(Damage("a chunk of an upload is missing"))?;
+        let loaded = stored_chunk::load(view.as_read_view(), &key, Some(0..0))?;
+        let chunk = loaded.ok_or(Damage("a chunk of an upload is missing"))?.chunk;
         if chunk.codec != BodyChunkCodec::Raw {
             return Err(CommandRefusal::BodyMissing.into());
         }

@@ -2,13 +2,14 @@
 //!
 //! Damage is local to a replica, so it must not affect a reply or a record. A repair only rewrites
 //! values of [`KeySpace::Body`] that the index already refers to, and they decode to the same bytes
-//! as before. A value that cannot be read never fails the command.
+//! as before. A value that cannot be read never fails the command. Cold parts are the same on all
+//! replicas, and become local again.
 
 use mailrook_kv::{KeySpace, KvError, LOST_BODY};
 
 use crate::{
-    AppendBatch, BodyChunk, BodySource, ChunkRemains, MailboxRef, NewMessageBody, body, key, part,
-    record::BodyRecord, stored_chunk, transaction::WriteView,
+    AppendBatch, BodyChunk, BodySource, ChunkRemains, MailboxRef, NewMessageBody, body, cold, key,
+    part, record::BodyRecord, stored_chunk, transaction::WriteView,
 };
 
 /// Rewrites the damaged chunks and parts of the body with this `record` from `intact`.
@@ -22,7 +23,9 @@ pub(crate) fn repair(
     match &intact.source {
         BodySource::Inline(chunks) if chunks.len() == count => {
             for (number, chunk) in (0..).zip(chunks) {
-                repair_from_chunk(view, record.chunk_key(hash, number), chunk)?;
+                let key = record.chunk_key(hash, number);
+                recall_parts(view, now, &key, chunk)?;
+                repair_from_chunk(view, key, chunk)?;
             }
         }
         BodySource::Uploaded { upload, digests }
@@ -51,6 +54,22 @@ pub(crate) fn repair_if_requested(
                 repair(view, now, &message.body, &record)?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Depends only on the index, because it changes records.
+fn recall_parts(
+    view: &mut dyn WriteView,
+    now: i64,
+    chunk_key: &[u8],
+    intact: &BodyChunk,
+) -> Result<(), KvError> {
+    let Some(split) = stored_chunk::split(intact) else {
+        return Ok(());
+    };
+    if cold::chunk_parts(view.as_read_view(), chunk_key)?.iter().any(|of| of.location.is_some()) {
+        split.parts.iter().try_for_each(|bytes| part::recall(view, now, bytes))?;
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ pub enum ChunkCondition {
 /// Reads chunk `number` of a body, or what remains of it.
 ///
 /// # Errors
-/// Reading fails, or the body's record is damaged.
+/// Reading fails, the body's record is damaged, or `view` does not supply a cold part.
 pub fn inspect_chunk(
     view: &dyn ReadView,
     hash: &BlobHash,

@@ -76,6 +76,9 @@ impl ChunkRemains {
             let key = key::part(&digest);
             let record = part::find(view, &key)?.ok_or(Damage("a part has no record"))?;
             let (len, bytes) = (record.len, intact_value(view, &key)?);
+            if bytes.is_none() && record.location.is_some() {
+                return Err(crate::cold::part_is_cold());
+            }
             parts.push(PartRemains { digest, len, bytes });
         }
         let value = intact_value(view, chunk_key)?;

@@ -17,7 +17,7 @@ use crate::{
 pub const BODY_RECORDS: &[u8] = &[BODY];
 
 /// Calls `visit` with the key in [`KeySpace::Body`] of each chunk of a body or an unfinished
-/// upload, and of each part, until `visit` breaks.
+/// upload, and of each local part, until `visit` breaks.
 ///
 /// The content under a key never changes: bodies are keyed by their hash and encoding, uploads by a
 /// random ID, and parts by their digest. The chunks of one body are visited in order.
@@ -102,8 +102,8 @@ pub fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
             Ok(vec![key::chunk(&BlobHash([0; 32]), Some(upload), chunk)])
         }
         [PART, ..] => {
-            let written_ms = PartRecord::decode(value)?.written_ms;
-            Ok(Vec::from_iter(written_ms.map(|_| key.to_vec())))
+            let is_local = PartRecord::decode(value)?.is_local();
+            Ok(Vec::from_iter(is_local.then(|| key.to_vec())))
         }
         _ => Ok(Vec::new()),
     }

@@ -56,9 +56,10 @@
 //! | Body | `22` hash chunk encoding | the same, with a codec of feature level 14 |
 //! | Body | `23` upload chunk | chunk of a body that was uploaded |
 //! | Index | key of a chunk | parts that the chunk references; missing if there are none |
-//! | Index | `24` digest | part of an attachment: references, size |
-//! | Body | `24` digest | its bytes |
+//! | Index | `24` digest | part of an attachment: references, size, and its location if it is cold |
+//! | Body | `24` digest | its bytes, unless it is cold |
 //! | Index | `25` | total size of the attachments; missing if there are none |
+//! | Index | `26` pack | state of a pack in the cold tier |
 //! | Index | `30` slot table key | entry of a cluster-wide table |
 //! | Index | `31` client sequence | cached replies to table changes |
 //! | Index | `32` slot | state of the slot after its last move; missing if it never moved |
@@ -88,6 +89,7 @@ pub(crate) const CHUNK_BY_HASH: u8 = 0x22;
 pub(crate) const CHUNK_BY_UPLOAD: u8 = 0x23;
 pub(crate) const PART: u8 = 0x24;
 pub(crate) const ATTACHMENT_USAGE: u8 = 0x25;
+pub(crate) const PACK: u8 = 0x26;
 pub(crate) const TABLE: u8 = 0x30;
 pub(crate) const TABLE_CACHED_REPLIES: u8 = 0x31;
 pub(crate) const SLOT: u8 = 0x32;

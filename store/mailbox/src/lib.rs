@@ -19,6 +19,7 @@ mod check;
 mod chunk_condition;
 mod chunk_owners;
 mod chunk_remains;
+pub mod cold;
 mod contact_records;
 mod deduplication;
 mod digest;

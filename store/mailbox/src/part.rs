@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView};
+use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, RecordError};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    SplitChunk, field_reader::Damage, key, limits::millis, record::versioned,
+    ColdLocation, SplitChunk, cold, field_reader::Damage, key, limits::millis, record::versioned,
     transaction::WriteView,
 };
 
@@ -29,13 +29,45 @@ pub struct AttachmentUsage {
     pub stored_bytes: u64,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default)]
 pub(crate) struct PartRecord {
     /// Number of occurrences in all [`PartList`]s.
     pub refs: u64,
     pub len: u64,
     /// Log time of the last write of the bytes; `None` if a damaged backup lacked them.
     pub written_ms: Option<i64>,
+    /// Set if the bytes are only in the [cold tier](crate::cold).
+    pub location: Option<ColdLocation>,
+}
+
+/// Stored form of a [`PartRecord`]. The second version is written only for a cold part.
+#[derive(Serialize, Deserialize)]
+enum StoredRecord {
+    V1(u64, u64, Option<i64>),
+    V2(u64, u64, Option<i64>, ColdLocation),
+}
+
+impl PartRecord {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let PartRecord { refs, len, written_ms, location } = *self;
+        mailrook_kv::encode(&match location {
+            None => StoredRecord::V1(refs, len, written_ms),
+            Some(location) => StoredRecord::V2(refs, len, written_ms, location),
+        })
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<PartRecord, RecordError> {
+        let (refs, len, written_ms, location) = match mailrook_kv::decode(bytes)? {
+            StoredRecord::V1(refs, len, written_ms) => (refs, len, written_ms, None),
+            StoredRecord::V2(refs, len, written_ms, at) => (refs, len, written_ms, Some(at)),
+        };
+        Ok(PartRecord { refs, len, written_ms, location })
+    }
+
+    /// True if the part has a value in [`KeySpace::Body`].
+    pub(crate) fn is_local(&self) -> bool {
+        self.written_ms.is_some() && self.location.is_none()
+    }
 }
 
 /// Parts of one chunk.
@@ -53,7 +85,7 @@ pub(crate) struct NewPart<'a> {
     pub bytes: Option<&'a [u8]>,
 }
 
-versioned!(AttachmentUsage, PartList, PartRecord);
+versioned!(AttachmentUsage, PartList);
 
 /// Reads the size of a shard's attachments, in constant time.
 ///
@@ -79,7 +111,7 @@ pub fn mark_part_lost(
     if key.first() == Some(&key::PART)
         && let Some(mut record) = find(view, key)?
     {
-        record.written_ms = None;
+        (record.written_ms, record.location) = (None, None);
         batch.put(KeySpace::Index, key.to_vec(), record.encode());
         batch.delete(KeySpace::Body, key.to_vec());
     }
@@ -121,8 +153,10 @@ pub(crate) fn add_list<'a>(
             usage.stored_bytes += record.len;
         }
         record.refs += 1;
+        let is_recent = record.written_ms.is_some_and(|time| recent.contains(&time));
         match bytes {
-            Some(bytes) if record.written_ms.is_none_or(|time| !recent.contains(&time)) => {
+            Some(bytes) if !is_recent || !record.is_local() => {
+                cold::leave_pack(view, &mut record)?;
                 record.written_ms = Some(now);
                 view.put(KeySpace::Body, key.clone(), bytes.to_vec());
             }
@@ -138,9 +172,23 @@ pub(crate) fn add_list<'a>(
     Ok(list.digests)
 }
 
+/// Stores a part locally again if it is cold.
+pub(crate) fn recall(view: &mut dyn WriteView, now: i64, bytes: &[u8]) -> Result<(), KvError> {
+    let key = key::part(blake3::hash(bytes).as_bytes());
+    if let Some(mut record) = find(view.as_read_view(), &key)?
+        && record.location.is_some()
+    {
+        cold::leave_pack(view, &mut record)?;
+        record.written_ms = Some(now);
+        view.put(KeySpace::Body, key.clone(), bytes.to_vec());
+        view.put(KeySpace::Index, key, record.encode());
+    }
+    Ok(())
+}
+
 /// Rewrites a part if it is damaged. Returns false if the index says that it has no value.
 pub(crate) fn repair(view: &mut dyn WriteView, key: &[u8], intact: &[u8]) -> Result<bool, KvError> {
-    let has_value = find(view.as_read_view(), key)?.is_some_and(|part| part.written_ms.is_some());
+    let has_value = find(view.as_read_view(), key)?.is_some_and(|part| part.is_local());
     if has_value {
         rewrite_if_damaged(view, key, intact);
     }
@@ -172,6 +220,7 @@ pub(crate) fn release_references(
             view.put(KeySpace::Index, key, record.encode());
         } else {
             usage.stored_bytes = usage.stored_bytes.saturating_sub(record.len);
+            cold::leave_pack(view, &mut record)?;
             view.delete(KeySpace::Body, key.clone());
             view.delete(KeySpace::Index, key);
         }

@@ -234,6 +234,7 @@ impl AccountReplay {
             | ShardCommand::RewindTime { .. }
             | ShardCommand::MoveSlots(_)
             | ShardCommand::Queue(_)
+            | ShardCommand::Cold(_)
             | ShardCommand::FreeBodies(_) => false,
         }
     }

@@ -8,8 +8,8 @@ use std::ops::Range;
 use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView};
 
 use crate::{
-    BodyChunk, BodyChunkCodec, ChunkRemains, LoadedChunk, SplitChunk, field_reader::Damage, key,
-    part, transaction::WriteView,
+    BodyChunk, BodyChunkCodec, ChunkRemains, LoadedChunk, SplitChunk, cold, field_reader::Damage,
+    key, part, transaction::WriteView,
 };
 
 const RAW: u8 = 1;
@@ -79,12 +79,16 @@ pub(crate) fn self_contained(chunk: &BodyChunk) -> Vec<u8> {
 /// Returns a chunk exactly as it was put.
 ///
 /// # Errors
-/// Reading fails, or the chunk or one of its parts is damaged.
+/// Reading fails, the chunk or one of its parts is damaged, or a part is in the cold tier.
 pub fn get(view: &dyn ReadView, key: &[u8]) -> Result<Option<BodyChunk>, KvError> {
-    Ok(load(view, key, None)?.map(LoadedChunk::join))
+    match load(view, key, None)? {
+        Some(loaded) if !loaded.cold.is_empty() => Err(cold::part_is_cold()),
+        loaded => Ok(loaded.map(LoadedChunk::join)),
+    }
 }
 
-/// Reads a chunk with the parts that overlap `range` of its raw bytes, or with all parts.
+/// Reads a chunk with the parts that overlap `range` of its raw bytes, or with all parts. Of cold
+/// parts, it reads the locations.
 pub(crate) fn load(
     view: &dyn ReadView,
     key: &[u8],
@@ -96,20 +100,38 @@ pub(crate) fn load(
     if bytes == LOST_BODY {
         return Err(Damage("a chunk of a body is lost").into());
     }
-    let mut parts = None;
+    let mut has_digests = false;
     let codec = match bytes.pop() {
         Some(RAW) => BodyChunkCodec::Raw,
         Some(LZ4) => BodyChunkCodec::Lz4,
         Some(ZSTD) => BodyChunkCodec::Zstd,
         Some(SPLIT) => BodyChunkCodec::Split,
         Some(SPLIT_BY_DIGEST) => {
-            parts = Some(load_parts(view, &bytes, range)?);
+            has_digests = true;
             BodyChunkCodec::Split
         }
         _ => return Err(Damage("a chunk of a body has an unknown codec").into()),
     };
     let chunk = BodyChunk { codec, bytes };
-    Ok(Some(LoadedChunk { chunk, parts }))
+    match has_digests {
+        true => load_parts(view, chunk, range).map(Some),
+        false => Ok(Some(chunk.into())),
+    }
+}
+
+/// Returns the digests of the parts that overlap `range` of a chunk's raw bytes.
+pub(crate) fn parts_in(
+    view: &dyn ReadView,
+    key: &[u8],
+    range: &Range<usize>,
+) -> Result<Vec<[u8; 32]>, KvError> {
+    let stored = view.get(KeySpace::Body, key)?.unwrap_or_default();
+    let split = stored.strip_suffix(&[SPLIT_BY_DIGEST]).and_then(SplitChunk::decode);
+    // Without a layout, any listed part may be needed: other replicas may have another encoding.
+    let needed = split.and_then(|split| split.parts_in(range)).unwrap_or_default();
+    let listed = part::find_list(view, key)?.into_iter().flat_map(|list| list.digests);
+    let parts = listed.enumerate().filter(|(at, _)| needed.get(*at) != Some(&false));
+    Ok(parts.map(|(_, digest)| digest).collect())
 }
 
 /// Deletes a chunk, and the parts that only it references.
@@ -121,18 +143,23 @@ pub(crate) fn delete(view: &mut dyn WriteView, key: Vec<u8>) -> Result<(), KvErr
 
 fn load_parts(
     view: &dyn ReadView,
-    stored: &[u8],
+    chunk: BodyChunk,
     range: Option<Range<usize>>,
-) -> Result<Vec<Vec<u8>>, KvError> {
-    let split = SplitChunk::decode(stored).ok_or(Damage("a chunk of a body is truncated"))?;
+) -> Result<LoadedChunk, KvError> {
+    let split = SplitChunk::decode(&chunk.bytes).ok_or(Damage("a chunk of a body is truncated"))?;
     // The decoder reports a malformed layout.
     let needed = range.and_then(|range| split.parts_in(&range));
-    let mut values = vec![Vec::new(); split.parts.len()];
+    let (mut values, mut cold) = (vec![Vec::new(); split.parts.len()], Vec::new());
     for (at, digest) in split.parts.iter().enumerate() {
         if needed.as_ref().is_none_or(|needed| needed[at]) {
-            let value = view.get(KeySpace::Body, &key::part(digest))?;
-            values[at] = value.ok_or(Damage("a part of an attachment is missing"))?;
+            let key = key::part(digest);
+            if let Some(value) = view.get(KeySpace::Body, &key)? {
+                values[at] = value;
+            } else {
+                let part = cold::find_cold_part(view, &key)?;
+                cold.push((at, part.ok_or(Damage("a part of an attachment is missing"))?));
+            }
         }
     }
-    Ok(values)
+    Ok(LoadedChunk { chunk, parts: Some(values), cold })
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMoveCommand, AccountMoveStep, AclGrantee, AdoptionChange, AdoptionOperation,
-    ContactsOperation, DeliverCommand, DeliveryAckConfirmation, DeliveryJobAction, EmailUpdate,
-    MailboxesUpdate, MaildropLockCommand, MaildropLockHolder, QueueCommand, Retention,
+    ColdCommand, ContactsOperation, DeliverCommand, DeliveryAckConfirmation, DeliveryJobAction,
+    EmailUpdate, MailboxesUpdate, MaildropLockCommand, MaildropLockHolder, QueueCommand, Retention,
     RetentionOperation, SharedTableCommand, SieveActions, SieveOperation, SlotMoveCommand,
 };
 
@@ -88,6 +88,8 @@ pub enum ShardCommand {
         /// The mailbox. The command has no effect if this shard no longer serves it.
         mailbox: MailboxId,
     },
+    /// Command of the cold tier. Since [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    Cold(ColdCommand),
 }
 
 impl ShardCommand {
@@ -189,6 +191,7 @@ impl ShardCommand {
             // Nothing expires while the log time is ahead.
             ShardCommand::RewindTime { .. } => true,
             ShardCommand::Table(command) => command.frees_space(),
+            ShardCommand::Cold(command) => !matches!(command, ColdCommand::Recall(_)),
             // POP3 sessions delete mail, and none can start without the lock, which is small and
             // removed again.
             ShardCommand::MaildropLock(_) => true,

@@ -11,6 +11,7 @@ mod access;
 mod account_move;
 mod adoption;
 mod calls;
+mod cold;
 mod command;
 mod contacts;
 mod custody;
@@ -52,6 +53,7 @@ pub use calls::{
     adoption_change, adoption_query, queue_command, queue_query, retention_call, shard_command,
     shard_query,
 };
+pub use cold::{ColdCommand, ColdLocation, ColdPart, PackId, PackedPart, PartKey, RecalledPart};
 pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
     BodyChunk, BodyChunkCodec, BodySource, MailboxRef, NewMailbox, NewMessage, NewMessageBody,

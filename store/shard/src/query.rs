@@ -514,6 +514,10 @@ pub enum ShardAnswer {
     Retention(RetentionAnswer),
     /// Values of the first keys. The list ends at a size limit, or before a slot that is not here.
     TableValues(Vec<Option<Vec<u8>>>),
+    /// Replaces [`ShardAnswer::Chunks`] if the caller must read parts from the cold tier.
+    ColdChunks(Vec<crate::LoadedChunk>),
+    /// Replaces [`ShardAnswer::Bodies`] if the caller must read parts from the cold tier.
+    ColdBodies(Vec<Vec<crate::LoadedChunk>>),
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).

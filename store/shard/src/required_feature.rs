@@ -34,6 +34,7 @@ impl ShardCommand {
             Self::DeliverWithSieve { .. } => Feature::Sieve,
             Self::IndexTables => Feature::TableIndex,
             Self::RenewUidValidity { .. } => Feature::Rollbacks,
+            Self::Cold(..) => Feature::ColdTier,
         }
     }
 }

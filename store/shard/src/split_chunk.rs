@@ -6,7 +6,9 @@
 
 use std::ops::Range;
 
-use crate::BodyChunk;
+use serde::{Deserialize, Serialize};
+
+use crate::{BodyChunk, ColdPart};
 
 /// Entry of the list that starts a layout: the length of the text before a part, the part's line
 /// format, and the range of its base64 that lies within the chunk.
@@ -66,18 +68,22 @@ impl<'a> SplitChunk<'a> {
 }
 
 /// Chunk in the buffers that it was read into.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadedChunk {
     /// The chunk's own value.
     pub chunk: BodyChunk,
     /// Parts for which `chunk` has only digests. Those that the reader does not need are empty.
     pub parts: Option<Vec<Vec<u8>>>,
+    /// Needed parts that must still be read from the cold tier, with their positions in `parts`.
+    pub cold: Vec<(usize, ColdPart)>,
 }
 
 impl LoadedChunk {
-    /// Number of bytes that were read.
+    /// Number of bytes that were read, or are still to be read from the cold tier.
     pub fn stored_len(&self) -> usize {
-        self.chunk.bytes.len() + self.parts.iter().flatten().map(Vec::len).sum::<usize>()
+        let local = self.parts.iter().flatten().map(Vec::len);
+        let cold = self.cold.iter().map(|(_, part)| part.len as usize);
+        self.chunk.bytes.len() + local.chain(cold).sum::<usize>()
     }
 
     /// Content of a split chunk, without a copy; `None` if it is truncated.
@@ -89,7 +95,7 @@ impl LoadedChunk {
         Some(split)
     }
 
-    /// Copies the parts into the chunk.
+    /// Copies the parts into the chunk. None of them may be [cold](LoadedChunk::cold).
     pub fn join(self) -> BodyChunk {
         let joined = self.parts.as_ref().and_then(|_| Some(self.split()?.encode()));
         BodyChunk { codec: self.chunk.codec, bytes: joined.unwrap_or(self.chunk.bytes) }
@@ -98,7 +104,7 @@ impl LoadedChunk {
 
 impl From<BodyChunk> for LoadedChunk {
     fn from(chunk: BodyChunk) -> LoadedChunk {
-        LoadedChunk { chunk, parts: None }
+        LoadedChunk { chunk, parts: None, cold: Vec::new() }
     }
 }
 

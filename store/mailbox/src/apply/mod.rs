@@ -142,6 +142,10 @@ pub(crate) fn apply(
             let from_ms = from.map_or(i64::MIN, |from| from.0);
             ShardReply::BodiesFreed(expiry::free_bodies(&mut tx, from_ms)?.map(Timestamp))
         }
+        ShardCommand::Cold(command) => {
+            crate::cold::apply(tx.view, now, command)?;
+            return Ok(ApplyResult { reply: ShardReply::Done.encode(), ..ApplyResult::default() });
+        }
         ShardCommand::Queue(command) => {
             expiry_units += 2 * queue::expiring_entries_max(command);
             ShardReply::Queue(split_refusal(queue::apply(&mut tx, command))?)

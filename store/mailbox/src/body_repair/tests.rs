@@ -154,7 +154,7 @@ fn other_encoding_replaces_only_a_damaged_chunk() {
             let first = commands(1, TO_INBOX, 1, old, was_uploaded);
             let second = commands(2, TO_INBOX, 1, new, is_uploaded);
             for (store, expected) in replicas(&first, 0, &second).iter().zip([old, new]) {
-                let read = crate::body::chunks(&store.snapshot(), &body(1).hash, 0, 1);
+                let read = first_chunk(&store.snapshot());
                 assert_eq!(read.unwrap(), Some(vec![expected.clone()]));
             }
         }
@@ -190,7 +190,7 @@ fn placeholder_is_damage_until_the_message_arrives() {
     for chunk in [text_chunk(), split_chunk(&["one"])] {
         for (was_uploaded, is_uploaded) in TRANSFERS {
             let (world, lost) = (World::new(), lost_chunk());
-            let read = || crate::body::chunks(&world.store.snapshot(), &body(1).hash, 0, 1);
+            let read = || first_chunk(&world.store.snapshot());
             apply(&world, &commands(1, TO_INBOX, 1, &lost, was_uploaded));
             assert_eq!(values(&world.store)[0].1, b"\xff\xff\xff\xfflost\x02");
             assert!(matches!(read(), Err(KvError::Damaged(_))));
@@ -227,7 +227,7 @@ fn remains_of(chunk: &BodyChunk, position: usize) -> crate::ChunkRemains {
 #[test]
 fn move_keeps_every_intact_piece_of_a_damaged_chunk() {
     let chunk = split_chunk(&["one", "two"]);
-    let read = |world: &World| crate::body::chunks(&world.store.snapshot(), &body(1).hash, 0, 1);
+    let read = |world: &World| first_chunk(&world.store.snapshot());
     for position in 0..3 {
         for (was_uploaded, is_uploaded) in TRANSFERS {
             // Each copy has the piece that the other lacks.
@@ -244,4 +244,9 @@ fn move_keeps_every_intact_piece_of_a_damaged_chunk() {
             }
         }
     }
+}
+
+fn first_chunk(view: &dyn mailrook_kv::ReadView) -> Result<Option<Vec<BodyChunk>>, KvError> {
+    let chunks = crate::body::chunks(view, &body(1).hash, 0, 1)?;
+    Ok(chunks.map(|chunks| chunks.into_iter().map(crate::LoadedChunk::join).collect()))
 }

@@ -6,7 +6,9 @@ use mailrook_kv::{KeySpace, KvError};
 
 use super::InvariantCheck;
 use crate::{
-    AttachmentUsage, attachment_usage, chunk_part_keys, key,
+    AttachmentUsage, PackId, attachment_usage, chunk_part_keys,
+    cold::{self, PackState},
+    key,
     part::{self, PartList, PartRecord},
     scan::all_key_values,
 };
@@ -37,13 +39,17 @@ pub(super) fn check(
             }
         }
     }
+    let mut in_packs: BTreeMap<PackId, u64> = BTreeMap::new();
     for (part, value) in all_key_values(check.view, KeySpace::Index, &[key::PART])? {
         let record = PartRecord::decode(&value)?;
         usage.stored_bytes += record.len;
         check.expect(refs.remove(&part) == Some(record.refs), || {
             format!("part {part:02x?} has a wrong reference count")
         });
-        if record.written_ms.is_some() {
+        if let Some(location) = record.location {
+            *in_packs.entry(location.pack).or_default() += record.len;
+        }
+        if record.is_local() {
             stored.remove(&part);
             let bytes = check.view.get(KeySpace::Body, &part)?;
             let is_intact =
@@ -53,6 +59,14 @@ pub(super) fn check(
             });
         }
     }
+    for (pack, state) in cold::packs(check.view)? {
+        if let PackState::Stored { live_bytes, .. } = state {
+            check.expect(in_packs.remove(&pack).unwrap_or(0) == live_bytes, || {
+                format!("pack {pack} has a wrong count of live bytes")
+            });
+        }
+    }
+    check.expect(in_packs.is_empty(), || format!("parts are in unstored packs: {in_packs:?}"));
     check.expect(refs.is_empty(), || format!("{} parts have no record", refs.len()));
     let recorded = attachment_usage(check.view)?;
     check.expect(recorded == usage, || {

@@ -93,6 +93,10 @@ fn check_uploads(
         let number = key::last_u32(key)?;
         let chunk_key = key::chunk(&BlobHash([0; 32]), Some(id), number);
         chunks.remove(&chunk_key);
+        if crate::cold::chunk_parts(check.view, &chunk_key)?.iter().any(|of| of.location.is_some())
+        {
+            continue;
+        }
         let stored = stored_chunk::get(check.view, &chunk_key)?;
         let same =
             stored.is_some_and(|chunk| blake3::hash(&chunk.bytes).as_bytes() == value.as_slice());

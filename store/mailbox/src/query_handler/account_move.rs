@@ -7,7 +7,7 @@ use mailrook_types::{AccountId, BlobHash};
 
 use super::QueryFailure;
 use crate::{
-    AccountMoveProgress, AccountMoveStage, BodyChunk, MoveFencingToken, MovedKeyValue,
+    AccountMoveProgress, AccountMoveStage, LoadedChunk, MoveFencingToken, MovedKeyValue,
     MovedMessageDetail, ShardAnswer, body,
     field_reader::Damage,
     key::{self, account_table, detail_table},
@@ -152,7 +152,8 @@ fn moved_message_detail(
     })
 }
 
-/// Returns the bodies that a move must copy: all that are not verified to be readable here.
+/// Returns the bodies that a move must copy: all that are not verified to be readable here, without
+/// the cold tier.
 pub(super) fn missing_bodies(
     view: &dyn ReadView,
     hashes: &[BlobHash],
@@ -164,7 +165,11 @@ pub(super) fn missing_bodies(
             continue;
         };
         room -= record.size;
-        if (0..record.chunks).any(|chunk| body::chunks(view, hash, chunk, 1).is_err()) {
+        let is_local = |number| {
+            let read = body::chunks(view, hash, number, 1);
+            read.is_ok_and(|chunks| !super::has_cold_parts(&chunks.unwrap_or_default()))
+        };
+        if !(0..record.chunks).all(is_local) {
             missing.push(*hash);
         }
     }
@@ -176,14 +181,13 @@ pub(super) fn missing_bodies(
 pub(super) fn bodies(
     view: &dyn ReadView,
     hashes: &[BlobHash],
-) -> Result<Option<Vec<Vec<BodyChunk>>>, KvError> {
+) -> Result<Option<Vec<Vec<LoadedChunk>>>, KvError> {
     let (mut bodies, mut budget) = (Vec::new(), AnswerBudget::default());
     for hash in hashes {
         let Some(chunks) = body::chunks(view, hash, 0, 2)? else {
             return Ok(None);
         };
-        if chunks.len() > 1
-            || !budget.try_reserve(chunks.iter().map(|chunk| chunk.bytes.len()).sum())
+        if chunks.len() > 1 || !budget.try_reserve(chunks.iter().map(LoadedChunk::stored_len).sum())
         {
             break;
         }

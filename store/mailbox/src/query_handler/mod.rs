@@ -25,7 +25,7 @@ pub(crate) use self::mailboxes::status_from_record;
 pub use self::no_op::NoOpCheck;
 pub use self::versions::{answered_version, mailbox_version};
 use crate::{
-    AclGrantee, KEPT_MAILBOX_ID, QuotaUsage, ShardAnswer, ShardQuery, body,
+    AclGrantee, BodyChunk, KEPT_MAILBOX_ID, LoadedChunk, QuotaUsage, ShardAnswer, ShardQuery, body,
     key::{self, account_table},
     mailbox_reader::MailboxReader,
     record::{AccountRecord, EmailIndex, MailboxRecord, ShardRecord, Skips},
@@ -47,6 +47,21 @@ pub fn execute_query(
         Err(QueryFailure::EmailsNotIndexed) => Ok(ShardAnswer::EmailsNotIndexed),
         Err(QueryFailure::Engine(error)) => Err(error),
     }
+}
+
+fn chunks_answer(chunks: Vec<LoadedChunk>) -> ShardAnswer {
+    match has_cold_parts(&chunks) {
+        true => ShardAnswer::ColdChunks(chunks),
+        false => ShardAnswer::Chunks(join_all(chunks)),
+    }
+}
+
+fn has_cold_parts(chunks: &[LoadedChunk]) -> bool {
+    chunks.iter().any(|chunk| !chunk.cold.is_empty())
+}
+
+fn join_all(chunks: Vec<LoadedChunk>) -> Vec<BodyChunk> {
+    chunks.into_iter().map(LoadedChunk::join).collect()
 }
 
 /// Reason why a query has no result.
@@ -140,11 +155,10 @@ fn try_execute_query(
         }
         ShardQuery::Chunks { hash, first, count } => {
             let chunks = body::chunks(view, hash, *first, *count)?;
-            ShardAnswer::Chunks(chunks.ok_or(QueryFailure::Body)?)
+            chunks_answer(chunks.ok_or(QueryFailure::Body)?)
         }
         ShardQuery::BodyRange { hash, range } => {
-            let chunks = body::load_body_range(view, hash, range)?.ok_or(QueryFailure::Body)?;
-            ShardAnswer::Chunks(chunks.into_iter().map(crate::LoadedChunk::join).collect())
+            chunks_answer(body::load_body_range(view, hash, range)?.ok_or(QueryFailure::Body)?)
         }
         ShardQuery::TableGet { table, key } => tables::get(view, time_ms, *table, key)?,
         ShardQuery::TableGetMany { table, keys } => tables::get_many(view, time_ms, *table, keys)?,
@@ -172,7 +186,11 @@ fn try_execute_query(
             ShardAnswer::BodiesMissing(account_move::missing_bodies(view, hashes)?)
         }
         ShardQuery::Bodies(hashes) => {
-            ShardAnswer::Bodies(account_move::bodies(view, hashes)?.ok_or(QueryFailure::Body)?)
+            let bodies = account_move::bodies(view, hashes)?.ok_or(QueryFailure::Body)?;
+            match bodies.iter().any(|chunks| has_cold_parts(chunks)) {
+                true => ShardAnswer::ColdBodies(bodies),
+                false => ShardAnswer::Bodies(bodies.into_iter().map(join_all).collect()),
+            }
         }
         ShardQuery::Queue(query) => ShardAnswer::Queue(queue::answer(view, query)?),
         ShardQuery::AccessList { account, mailbox } => {

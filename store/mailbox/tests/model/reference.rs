@@ -85,7 +85,9 @@ impl Reference {
             ShardCommand::Queue(_) => panic!("the queue has a model of its own"),
             // Nothing else determines when bodies without references are removed.
             ShardCommand::FreeBodies(_) => real.clone(),
-            ShardCommand::RenewUidValidity { .. } => unreachable!("not generated"),
+            ShardCommand::RenewUidValidity { .. } | ShardCommand::Cold(_) => {
+                unreachable!("not generated")
+            }
             ShardCommand::SkipNumbers => {
                 self.skips += 1;
                 self.accounts.values_mut().for_each(Account::skip_numbers);

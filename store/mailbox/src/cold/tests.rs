@@ -1,0 +1,1 @@
+//! Tests of the records of the cold tier.
