@@ -9,6 +9,7 @@ use std::{
 };
 
 use mailrook_cluster::StateMachineFactory;
+use mailrook_cold::ColdReader;
 use mailrook_kv::StateMachine;
 use mailrook_mailbox::ShardStateMachine;
 use mailrook_meta::{MetaStateMachine, meta_command};
@@ -94,19 +95,26 @@ impl StoreClient {
         options: StoreClientOptions,
     ) -> StoreClient {
         let leases = DirectoryLeases::new(Arc::clone(&connectivity.network));
-        StoreClient::with_leases(connectivity, nonce, options, Arc::new(leases))
+        StoreClient::with_leases(
+            connectivity,
+            nonce,
+            options,
+            Arc::new(leases),
+            ColdReader::default(),
+        )
     }
 
     /// Creates another client on the same node, with different options. Unlike an independent
     /// client, it shares the record of directory leases that the node has granted, because its
-    /// commands must notify the lease holders.
+    /// commands must notify the lease holders. It also shares the reader of the cold tier.
     pub fn sibling(
         &self,
         connectivity: StoreClientDependencies,
         nonce: [u8; 16],
         options: StoreClientOptions,
     ) -> StoreClient {
-        StoreClient::with_leases(connectivity, nonce, options, Arc::clone(&self.inner.leases))
+        let leases = Arc::clone(&self.inner.leases);
+        StoreClient::with_leases(connectivity, nonce, options, leases, self.cold().clone())
     }
 
     fn with_leases(
@@ -114,11 +122,12 @@ impl StoreClient {
         nonce: [u8; 16],
         options: StoreClientOptions,
         leases: Arc<DirectoryLeases>,
+        cold: ColdReader,
     ) -> StoreClient {
         StoreClient {
             inner: Arc::new(Inner {
                 leases,
-                groups: GroupClient::new(connectivity, options.deadline),
+                groups: GroupClient::new(connectivity, options.deadline, cold),
                 placement: AccountPlacementCache::default(),
                 watches: AccountWatches::default(),
                 confirmations: ConfirmationQueue::default(),
@@ -138,6 +147,11 @@ impl StoreClient {
                 word_index: WordIndexLink::default(),
             }),
         }
+    }
+
+    /// Reader of the cold tier for this process.
+    pub fn cold(&self) -> &ColdReader {
+        &self.inner.groups.cold
     }
 
     /// Last known leader of a group.

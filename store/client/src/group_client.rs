@@ -16,6 +16,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use mailrook_call_context::SharedBarrier;
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
+use mailrook_cold::ColdReader;
 use mailrook_kv::{KvError, decode, encode};
 use mailrook_mailbox::{
     ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
@@ -44,6 +45,7 @@ pub(crate) struct GroupClient {
     routes: GroupRoutes,
     deadline: Duration,
     pub(crate) reads: ReadPool,
+    pub(crate) cold: ColdReader,
     pub(crate) level: FeatureLevelCache,
     unchecked_uploads: upload_limit::UncheckedUploads,
 }
@@ -88,11 +90,16 @@ impl From<GroupError> for AttemptError {
 }
 
 impl GroupClient {
-    pub(crate) fn new(connectivity: StoreClientDependencies, deadline: Duration) -> GroupClient {
+    pub(crate) fn new(
+        connectivity: StoreClientDependencies,
+        deadline: Duration,
+        cold: ColdReader,
+    ) -> GroupClient {
         GroupClient {
             routes: GroupRoutes::new(connectivity),
             deadline,
             reads: ReadPool::default(),
+            cold,
             level: FeatureLevelCache::default(),
             unchecked_uploads: upload_limit::UncheckedUploads::default(),
         }
