@@ -446,9 +446,17 @@ impl RequestHandler {
     ) -> Result<bool, StoreError> {
         // With two chunks per query, a small body needs only one.
         let (mut first, count) = (0, 2);
+        let may_be_cold = self.mailstore.has_feature(Feature::ColdTier).await?;
         loop {
-            let query = ShardQuery::Chunks { hash, first, count };
+            let query = match may_be_cold {
+                true => ShardQuery::CheckChunks { hash, first, count },
+                false => ShardQuery::Chunks { hash, first, count },
+            };
             match self.mailstore.query(account, query).await {
+                Ok(ShardAnswer::CheckedChunks { needs_lost_pack: true, .. }) => return Ok(true),
+                Ok(ShardAnswer::CheckedChunks { count: read, .. }) if read == count => {
+                    first += count
+                }
                 Ok(ShardAnswer::Chunks(chunks)) if chunks.len() == count as usize => first += count,
                 Ok(_) => return Ok(false),
                 Err(StoreError::Damaged(_)) => return Ok(true),

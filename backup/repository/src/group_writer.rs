@@ -125,6 +125,20 @@ impl GroupWriter {
         self.store_large(id, &value()?)
     }
 
+    /// Adds a large value that is already stored, even if only in a pack that is due to be
+    /// rewritten. Returns false if the repository has no such copy.
+    pub fn keep_large_value(&mut self, key: &[u8]) -> Result<bool, BackupError> {
+        let id = self.objects.writer.names.large_value(self.objects.group, key);
+        if self.objects.missing_copies(id, 1)? > 0 {
+            let mut copies = self.objects.writer.known.read().copies(id)?.into_iter();
+            let usable = copies.find(|(pack, _)| !pack.is_marked && !pack.is_damaged);
+            let Some((pack, place)) = usable else { return Ok(false) };
+            self.objects.reused.entry(pack.id).or_insert((pack, 0)).1 += place.end - place.start;
+        }
+        self.large_values += 1;
+        Ok(true)
+    }
+
     /// Flushes the remaining data, and waits for all uploads.
     pub fn finish(mut self) -> Result<GroupManifest, BackupError> {
         let mut roots = [None; 3];

@@ -47,6 +47,8 @@ pub(crate) struct KnownPack {
     pub(crate) is_damaged: bool,
     /// False if new backups must not reference the pack, because it is due for removal.
     pub(crate) lasting: bool,
+    /// True if the pack is marked for removal. Other packs that are not lasting only waste space.
+    pub(crate) is_marked: bool,
 }
 
 impl KnownPack {
@@ -84,6 +86,7 @@ impl KnownObjects {
             file_len: index.file_len(),
             is_damaged,
             lasting: true,
+            is_marked: false,
         }));
         let entries = index.objects().map(|(id, place)| encode(id, number, place));
         self.objects.insert(entries.collect()).map_err(scratch_error)
@@ -128,7 +131,8 @@ impl KnownObjects {
             let used = uses.get(&pack.id);
             let sparse = used.is_some_and(|used| u64::from(*used) * 2 < u64::from(pack.objects));
             let joined = join_small && small(pack);
-            pack.lasting = !(marked.contains(&pack.id) || sparse || joined);
+            pack.is_marked = marked.contains(&pack.id);
+            pack.lasting = !(pack.is_marked || sparse || joined);
         }
     }
 

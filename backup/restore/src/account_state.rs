@@ -36,7 +36,7 @@ use super::{
     account_replay::{ReplayOutcome, replay_account},
     batch::BATCH_MESSAGES,
     comparison::MessageMark,
-    error::{RestoreError, damaged},
+    error::{RestoreError, check_cold_read, damaged},
     log_replay::{LogGap, visit_until_gap},
     losses::Losses,
     removed_accounts::RemovedAccount,
@@ -687,7 +687,9 @@ impl<'a> AccountState<'a> {
     fn body_chunks(&self, message: &PastMessage) -> Result<Option<Vec<BodyChunk>>, RestoreError> {
         let count = message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32);
         let call = shard_query::chunks(message.detail.hash, 0, count);
-        let chunks = match execute_query(self.view, 0, &call.request) {
+        let read = execute_query(self.view, 0, &call.request);
+        check_cold_read(self.view, &message.detail.hash, &read)?;
+        let chunks = match read {
             Ok(answer) => call.decoder.decode(answer)?,
             Err(KvError::Damaged(_)) => None,
             Err(error) => return Err(self.explain(error)),

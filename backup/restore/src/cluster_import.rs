@@ -24,7 +24,7 @@ use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, 
 use mailrook_kv::{
     ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
 };
-use mailrook_mailbox::{ShardStateMachine, mark_part_lost, visit_chunk_keys};
+use mailrook_mailbox::{cold::RestoredShardStateMachine, mark_part_lost, visit_chunk_keys};
 use mailrook_store_api::{
     meta::{
         AccountRecord, IDS_SKIPPED, MachineRecords, MetaCommand, MetaQueryCall, MetaStateMachine,
@@ -234,7 +234,7 @@ fn import_shard(
         }
         Ok(())
     };
-    damage.gap = replay(group, source, &ShardStateMachine, None, &mut inspect)?;
+    damage.gap = replay(group, source, &RestoredShardStateMachine, None, &mut inspect)?;
     if let Some(gap) = &damage.gap {
         on_damage()?;
         replay_additions(group, source, gap)?;
@@ -465,7 +465,7 @@ fn replay_additions(
     source: &dyn GroupSource,
     gap: &LogGap,
 ) -> Result<(), RestoreError> {
-    let mut pending = PendingEntries::new(group, &ShardStateMachine);
+    let mut pending = PendingEntries::new(group, &RestoredShardStateMachine);
     let mut index = gap.position.index + 1;
     // Skip ahead, because clients may have seen the next UIDs on other messages.
     pending.push(ImportedEntry {
@@ -633,13 +633,13 @@ fn seal_shard(
     let sealed = group.seal(|view, time_ms| {
         repair(view, time_ms).map_err(|error| KvError::Engine(error.to_string()))?;
         for _ in 0..skips {
-            ShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
+            RestoredShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
         }
         let mut after = None;
         loop {
             let (jobs, next) = list_jobs(view, time_ms, after)?;
             for hold in hold_commands(&jobs, Timestamp(time_ms), has_reasons) {
-                ShardStateMachine.apply(view, time_ms, &hold)?;
+                RestoredShardStateMachine.apply(view, time_ms, &hold)?;
             }
             if next.is_none() {
                 return Ok::<(), ApplyError>(());

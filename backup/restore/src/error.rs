@@ -4,7 +4,9 @@ use std::fmt::Display;
 
 use mailrook_admin_api::AdminClientError;
 use mailrook_backup::BackupError;
-use mailrook_types::UnexpectedReply;
+use mailrook_kv::{KvError, ReadView};
+use mailrook_mailbox::cold::body_parts;
+use mailrook_types::{BlobHash, UnexpectedReply};
 use thiserror::Error;
 
 /// Failure of a restore, or of one of its items.
@@ -16,7 +18,7 @@ pub(super) enum RestoreError {
     /// The destination does not accept an item. The restore lists it, and continues.
     #[error("{0}")]
     Refused(String),
-    /// The repository or the server is unreachable. The restore stops, and a retry may succeed.
+    /// The repository, server or cold tier is unreachable. The restore stops; a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
     /// The operator must correct something, such as the key. The restore stops.
@@ -30,6 +32,20 @@ pub(super) fn damaged(cause: impl Display) -> RestoreError {
 
 pub(super) fn failed(cause: impl Display) -> RestoreError {
     RestoreError::Failed(cause.to_string())
+}
+
+/// Fails with [`RestoreError::Unavailable`] if the cold tier may be the cause of a failed read of a
+/// body. Otherwise a merge would give the message up as damaged.
+pub(super) fn check_cold_read<T>(
+    view: &dyn ReadView,
+    hash: &BlobHash,
+    read: &Result<T, KvError>,
+) -> Result<(), RestoreError> {
+    let Err(KvError::Engine(cause)) = read else { return Ok(()) };
+    match body_parts(view, hash).unwrap_or_default().iter().any(|part| part.location.is_some()) {
+        true => Err(RestoreError::Unavailable(cause.clone())),
+        false => Ok(()),
+    }
 }
 
 impl From<BackupError> for RestoreError {

@@ -3,7 +3,7 @@
 use mailrook_kv::{
     ApplyError, KvError, KvWriteBatch, ReadView, StateMachine, StateView, WriteOp, WriteOverlay,
 };
-use mailrook_mailbox::{ShardStateMachine, execute_query};
+use mailrook_mailbox::{cold::RestoredShardStateMachine, execute_query};
 use mailrook_store_api::shard::{
     AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal, QueueQueryCall,
     ShardCommand, ShardCommandCall, ShardQueryCall, ShardReply, shard_command, shard_query,
@@ -52,7 +52,7 @@ pub(super) fn execute(
     command: &[u8],
 ) -> Result<(ShardReply, KvWriteBatch), ApplyError> {
     let mut writes = WriteOverlay::new(view);
-    let applied = ShardStateMachine.apply(&mut writes, time_ms, command)?;
+    let applied = RestoredShardStateMachine.apply(&mut writes, time_ms, command)?;
     Ok((ShardReply::decode(&applied.reply)?, writes.into_batch()))
 }
 

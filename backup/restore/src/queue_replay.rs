@@ -18,7 +18,7 @@ use mailrook_store_api::shard::{
 use mailrook_types::{AccountId, ShardId, UploadId};
 
 use super::{
-    error::{RestoreError, damaged},
+    error::{RestoreError, check_cold_read, damaged},
     log_replay::{LogGap, decode, visit_until_gap},
     offline_commands::{commit, execute, read_queue, read_shard},
     shard_view::{BackupView, LoadedRecords},
@@ -97,7 +97,9 @@ impl<'a> PastQueue<'a> {
         let message = read_queue(self.view, 0, queue_query::message(id));
         let message = *message.map_err(|error| self.explain(error))?.ok_or_else(lost)?;
         let count = message.size.div_ceil(BodyChunk::RAW_LEN as u32);
-        let chunks = match read_shard(self.view, 0, shard_query::chunks(message.hash, 0, count)) {
+        let read = read_shard(self.view, 0, shard_query::chunks(message.hash, 0, count));
+        check_cold_read(self.view, &message.hash, &read)?;
+        let chunks = match read {
             Ok(Some(chunks)) => chunks,
             _ => {
                 let backup = self.base.ok_or_else(lost)?.source;

@@ -15,12 +15,12 @@ use mailrook_backup::{
 };
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
-use mailrook_mailbox::PART_KEYS;
+use mailrook_mailbox::{PART_KEYS, cold::restored_record};
 use mailrook_types::{BlobHash, ShardId, Timestamp};
 
 use super::{
     body_search::{BodySearch, IntactBody},
-    error::RestoreError,
+    error::{RestoreError, damaged},
     source::{EntryVisitor, GroupSource, Period, RecordVisitor},
 };
 
@@ -384,12 +384,24 @@ impl GroupSource for RepositorySource {
         (start, end): (&[u8], &[u8]),
         visit: RecordVisitor<'_>,
     ) -> Result<(), RestoreError> {
-        match self.group(shard)? {
-            Some(group) => {
-                group.records(space, start..end, visit).map_err(|error| self.record(error))
+        let Some(group) = self.group(shard)? else {
+            return Ok(());
+        };
+        let mut converted = Ok(());
+        let read = group.records(space, start..end, &mut |key: &[u8], value: &[u8]| {
+            if shard == ShardId::META || space != KeySpace::Index {
+                return visit(key, value);
             }
-            None => Ok(()),
-        }
+            match restored_record(space, key, value) {
+                Ok(Some(value)) => visit(key, &value),
+                Ok(None) => ControlFlow::Continue(()),
+                Err(error) => {
+                    converted = Err(damaged(error));
+                    ControlFlow::Break(())
+                }
+            }
+        });
+        read.map_err(|error| self.record(error)).and(converted)
     }
 
     fn bodies(

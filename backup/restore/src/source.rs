@@ -26,7 +26,7 @@ pub(super) trait GroupSource {
     /// Log position of the group's records in the snapshot.
     fn position(&self, shard: ShardId) -> Result<ImportPosition, RestoreError>;
 
-    /// Visits the records with `start <= key < end`, ascending.
+    /// Visits the records with `start <= key < end`, ascending. In them, no part is cold.
     fn visit_records(
         &self,
         shard: ShardId,

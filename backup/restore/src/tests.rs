@@ -1,5 +1,6 @@
 //! Clusters and accounts that are built from a backup in memory.
 
+mod cold;
 mod damage;
 mod deletions;
 mod encodings;

@@ -6,6 +6,7 @@ use mailrook_admin_api::list_shards;
 use mailrook_admin_host::AdminError;
 use mailrook_backup::{BackupError, KeyError};
 use mailrook_cluster::GroupError;
+use mailrook_cold::TierError;
 use mailrook_control::PeerCallError;
 use mailrook_kv::KvError;
 use mailrook_store_api::StoreError;
@@ -70,6 +71,14 @@ pub enum TaskError {
     StateUnavailable,
     #[error("the replica has damaged message bodies")]
     BodiesDamaged,
+    #[error(
+        "cannot read attachments that this repository lacks from the cold tier: {0}; see `mailrook \
+         cold status`"
+    )]
+    ColdTier(TierError),
+    /// A pack was found damaged, or marked for removal, after the read had counted on it.
+    #[error("the repository changed during the backup")]
+    RepositoryChanged,
     #[error("the local replica is lagging")]
     ReplicaLagging,
     #[error(

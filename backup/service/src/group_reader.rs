@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use mailrook_backup::{BackupError, BackupWriter, GroupManifest, GroupPosition, GroupWriter};
 use mailrook_cluster::{ExportPosition, GroupError, Node};
+use mailrook_cold::ColdReader;
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{
     BODY_RECORDS, chunk_keys, chunk_part_keys, message_body_key, visit_chunk_keys,
@@ -16,6 +17,7 @@ use tokio::runtime::Handle;
 
 use super::{
     body_filter::BodyFilter,
+    cold_parts::write_cold_parts,
     error::TaskError,
     omissions::{OMITTED_MAX, Omissions},
     pacer::Pacer,
@@ -36,18 +38,18 @@ pub struct StoredGroup {
 }
 
 /// Callback that counts the bytes read. It may sleep, and fails if the read was cancelled.
-type ByteCounter<'a> = &'a dyn Fn(usize) -> Result<(), Cancelled>;
+pub(super) type ByteCounter<'a> = &'a dyn Fn(usize) -> Result<(), Cancelled>;
 
 /// Callback that fetches the value of a damaged key from another replica.
-type Donor<'a> = &'a mut dyn FnMut(&[u8]) -> Option<Vec<u8>>;
+pub(super) type Donor<'a> = &'a mut dyn FnMut(&[u8]) -> Option<Vec<u8>>;
 
 /// Backs up this node's replica of a group, blocking until it is read. `begins` receives the log
 /// index after which this backup needs the log.
 ///
 /// # Errors
-/// Fails if the replica or the repository fails, or the read is cancelled.
+/// Fails if the replica, the cold tier or the repository fails, or the read is cancelled.
 pub fn back_up_group(
-    node: &Node,
+    (node, cold): (&Node, &ColdReader),
     writer: &BackupWriter,
     pacer: &Pacer,
     shard: ShardId,
@@ -68,7 +70,7 @@ pub fn back_up_group(
             let mut donors = node.chunk_donors(shard);
             let mut fetch =
                 |key: &[u8]| -> Option<Vec<u8>> { runtime.block_on(donors.as_mut()?.fetch(key)) };
-            let omitted = write_group(state, &mut group, shard, &count, &mut fetch)?;
+            let omitted = write_group(state, &mut group, shard, cold, &count, &mut fetch)?;
             Ok(StoredGroup {
                 manifest: group.finish()?,
                 omissions: Omissions::find(state, writer, shard, &omitted)?,
@@ -92,10 +94,11 @@ fn group_position(position: ExportPosition) -> GroupPosition {
 }
 
 /// Returns the keys of the omitted values.
-fn write_group(
+pub(super) fn write_group(
     state: &dyn ReadView,
     group: &mut GroupWriter,
     shard: ShardId,
+    cold: &ColdReader,
     count: ByteCounter<'_>,
     donor: Donor<'_>,
 ) -> Result<Vec<Vec<u8>>, TaskError> {
@@ -142,6 +145,7 @@ fn write_group(
     if shard == ShardId::META {
         return Ok(Vec::new());
     }
+    write_cold_parts(state, group, cold, count)?;
     write_chunks(state, group, count, donor)
 }
 

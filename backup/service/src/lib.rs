@@ -12,6 +12,7 @@ mod access;
 mod archive;
 mod archive_timer;
 mod body_filter;
+mod cold_parts;
 mod error;
 mod generation;
 mod group_reader;

@@ -110,7 +110,7 @@ impl BackupService {
         let (name, config) = (config.cluster.name.clone(), config.backup.clone());
         let node = Arc::clone(&replicas.node);
         let workers = BackupWorkers {
-            own: BackupWorker::new(Arc::clone(&node), cache),
+            own: BackupWorker::new(Arc::clone(&node), replicas.directory.cold().clone(), cache),
             own_id: node.node_id(),
             network: Arc::clone(&replicas.network),
         };

@@ -12,6 +12,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_backup::{ArchivedEntry, BackupWriter, timeline_of};
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
+use mailrook_cold::ColdReader;
 use mailrook_sizing::MemoryShare;
 use mailrook_supervisor::supervise_blocking;
 use mailrook_types::{ShardId, Timestamp};
@@ -144,6 +145,7 @@ struct OpenRun {
 /// This node's backup worker.
 pub struct BackupWorker {
     node: Arc<Node>,
+    cold: ColdReader,
     /// Tasks, keyed by snapshot run and group.
     tasks: Mutex<BTreeMap<(String, ShardId), Arc<GroupTask>>>,
     /// The last snapshot run.
@@ -160,9 +162,10 @@ pub struct BackupWorker {
 impl BackupWorker {
     /// Creates the worker for this node's replicas. `cache` is the directory of the pack index
     /// cache.
-    pub fn new(node: Arc<Node>, cache: PathBuf) -> Arc<BackupWorker> {
+    pub fn new(node: Arc<Node>, cold: ColdReader, cache: PathBuf) -> Arc<BackupWorker> {
         Arc::new(BackupWorker {
             node,
+            cold,
             tasks: Mutex::default(),
             run: Mutex::default(),
             archive: Mutex::default(),
@@ -235,8 +238,9 @@ impl BackupWorker {
             self.record_archived(shard, run, Some(index));
             task.position.get_or_init(|| index);
         };
+        let sources = (&*self.node, &self.cold);
         let read =
-            back_up_group(&self.node, writer, pacer, shard, &task.progress, &begins, &task.runtime);
+            back_up_group(sources, writer, pacer, shard, &task.progress, &begins, &task.runtime);
         if read.is_err() {
             self.record_archived(shard, run, None);
         }

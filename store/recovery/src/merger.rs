@@ -35,7 +35,8 @@ pub struct ReturnedGroup<'a> {
     /// [outline](mailrook_mailbox::read_outline) of a shard. `None` for a shard that was created
     /// later, or if the record of the fork is lost.
     pub fork: Option<ReturnedState<'a>>,
-    /// State after the whole log, with bodies.
+    /// State after the whole log, with bodies. A read of a cold part waits for the tier, and may
+    /// fail with [`KvError::Engine`](mailrook_kv::KvError::Engine), which is no damage.
     pub end: ReturnedState<'a>,
 }
 

@@ -4,9 +4,10 @@
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
 use mailrook_cluster::{FormerTables, ImportPosition, Node};
+use mailrook_cold::{ColdReader, ColdView, TierError, read_parts};
 use mailrook_control::PARTNER_WENT_ON;
 use mailrook_kv::{KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView};
-use mailrook_mailbox::{ShardCommand, skip_count};
+use mailrook_mailbox::{ColdPart, ShardCommand, skip_count};
 use mailrook_pacing::Backoff;
 use mailrook_recovery_state::FormerPrimary;
 use mailrook_store_client::{ShardClient, StoreClient};
@@ -154,6 +155,7 @@ impl RecoveryAgent {
             forks.insert(shard, fork);
         }
         let (node, work_dir) = (access.node()?, self.files().merge_folder());
+        let cold = client.cold().clone();
         let left = blocking(move || {
             fs::create_dir_all(&work_dir).map_err(RecoveryError::failed)?;
             // Without the directory's record, a missing one does not show that a shard is new.
@@ -163,7 +165,7 @@ impl RecoveryAgent {
             for shard in tables.keys().filter(is_new) {
                 node.forget_former_group(*shard).map_err(RecoveryError::failed)?;
             }
-            let mut outcome = run_merger(&*merger, &tables, forks, &work_dir)?;
+            let mut outcome = run_merger(&*merger, &tables, forks, &cold, &work_dir)?;
             let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
             outcome.damaged.extend(known.map(|(shard, _)| *shard));
             quarantine_damaged(&node, outcome)
@@ -184,6 +186,7 @@ fn run_merger(
     merger: &dyn HistoryMerger,
     tables: &BTreeMap<ShardId, FormerTables>,
     forks: BTreeMap<ShardId, ForkRecord>,
+    cold: &ColdReader,
     work_dir: &Path,
 ) -> Result<MergeOutcome, RecoveryError> {
     let load = |(shard, fork): (ShardId, ForkRecord)| {
@@ -194,9 +197,15 @@ fn run_merger(
     let forks: Result<BTreeMap<ShardId, (_, ImportPosition)>, KvError> =
         forks.into_iter().map(load).collect();
     let (forks, mut groups) = (forks.map_err(RecoveryError::failed)?, BTreeMap::new());
-    for (shard, tables) in tables {
-        let Some((store, position)) = &tables.opened else { continue };
-        let end = ReturnedState { view: &**store as &dyn ReadView, position: *position };
+    let fetch = |part: &ColdPart| -> Result<Vec<u8>, TierError> {
+        Ok(read_parts(&*cold.store()?, &[*part], 0)?.concat())
+    };
+    let ends = Vec::from_iter(tables.iter().filter_map(|(shard, tables)| {
+        let (store, position) = tables.opened.as_ref()?;
+        Some((*shard, ColdView { state: &**store as &dyn ReadView, fetch: &fetch }, *position))
+    }));
+    for (shard, view, position) in &ends {
+        let end = ReturnedState { view, position: *position };
         let fork =
             forks.get(shard).map(|(view, position)| ReturnedState { view, position: *position });
         // Tables that end before the fork have nothing that the cluster lacks.

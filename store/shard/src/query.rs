@@ -397,6 +397,16 @@ pub enum ShardQuery {
         /// Keys of the entries.
         keys: Vec<Vec<u8>>,
     },
+    /// Reads the local values of chunks, to find damage without the cold tier. Answered by
+    /// [`ShardAnswer::CheckedChunks`]. Since [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    CheckChunks {
+        /// Hash of the body.
+        hash: BlobHash,
+        /// Number of the first chunk.
+        first: u32,
+        /// Maximum number of chunks.
+        count: u32,
+    },
 }
 
 /// Answer to a [`ShardQuery`].
@@ -518,6 +528,13 @@ pub enum ShardAnswer {
     ColdChunks(Vec<crate::LoadedChunk>),
     /// Replaces [`ShardAnswer::Bodies`] if the caller must read parts from the cold tier.
     ColdBodies(Vec<Vec<crate::LoadedChunk>>),
+    /// Result of a check that has found no local damage.
+    CheckedChunks {
+        /// Number of chunks that were read.
+        count: u32,
+        /// True if the check began at the first chunk, and a part of the body is in a lost pack.
+        needs_lost_pack: bool,
+    },
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).

@@ -169,6 +169,7 @@ impl ShardQuery {
             Self::TableGetMany { .. } => Feature::TableBatchReads,
             Self::BodyRange { .. } => Feature::BodyRanges,
             Self::HasDelivery { .. } => Feature::DeliveryLookup,
+            Self::CheckChunks { .. } => Feature::ColdTier,
             Self::Retention { .. } => Feature::KeptMail,
         }
     }

@@ -160,6 +160,11 @@ fn try_execute_query(
         ShardQuery::BodyRange { hash, range } => {
             chunks_answer(body::load_body_range(view, hash, range)?.ok_or(QueryFailure::Body)?)
         }
+        ShardQuery::CheckChunks { hash, first, count } => {
+            let chunks = body::chunks(view, hash, *first, *count)?.ok_or(QueryFailure::Body)?;
+            let needs_lost_pack = *first == 0 && crate::cold::needs_lost_pack(view, hash)?;
+            ShardAnswer::CheckedChunks { count: chunks.len() as u32, needs_lost_pack }
+        }
         ShardQuery::TableGet { table, key } => tables::get(view, time_ms, *table, key)?,
         ShardQuery::TableGetMany { table, keys } => tables::get_many(view, time_ms, *table, keys)?,
         ShardQuery::TableScan { table, prefix, after, limit } => {
