@@ -68,7 +68,7 @@ pub(super) fn start(
         |(running, client)| Box::pin(remove_expired(running, client)),
     );
     jobs.spawn_periodic("purge", purge_schedule(running), client.clone(), |client| {
-        Box::pin(async move { client.remove_expired().await.map(drop) })
+        Box::pin(async move { client.remove_expired_if_idle().await.map(drop) })
     });
     jobs.spawn_periodic("table-index", Schedule::every(EVERY), client.clone(), |client| {
         Box::pin(async move { client.index_tables().await.map(drop) })

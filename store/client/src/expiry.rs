@@ -20,11 +20,16 @@ impl StoreClient {
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
     pub fn remove_expired(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
-        Box::pin(async move {
-            // Deliveries use the cached level, so that they never wait for the directory.
-            self.inner.groups.feature_level_for(LEVEL_HIGHEST).await?;
-            self.for_each_shard(|shard| self.remove_expired_of(shard)).await
-        })
+        self.tick_shards(false)
+    }
+
+    /// Like [`StoreClient::remove_expired`], but leaves a shard alone while accounts send it large
+    /// commands. A MOVE would otherwise wait for the purge of its own earlier steps.
+    ///
+    /// # Errors
+    /// A shard is unreachable. All other shards have still been processed.
+    pub fn remove_expired_if_idle(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
+        self.tick_shards(true)
     }
 
     /// Removes the bodies of deleted mail ahead of their expiry on all shards with a local replica,
@@ -101,13 +106,24 @@ impl StoreClient {
         Ok(commands_max)
     }
 
-    async fn remove_expired_of(&self, shard: ShardId) -> Result<u32, StoreError> {
+    fn tick_shards(&self, only_if_idle: bool) -> BoxFuture<'_, Result<u32, StoreError>> {
+        Box::pin(async move {
+            // Deliveries use the cached level, so that they never wait for the directory.
+            self.inner.groups.feature_level_for(LEVEL_HIGHEST).await?;
+            self.for_each_shard(|shard| self.tick_shard(shard, only_if_idle)).await
+        })
+    }
+
+    async fn tick_shard(&self, shard: ShardId, only_if_idle: bool) -> Result<u32, StoreError> {
         for ticks in 0..TICKS_MAX {
             let led = (self.inner.groups.local_replica(shard))
                 .filter(|group| group.status().role == RaftRole::Leader);
             let Some(group) = led else {
                 return Ok(ticks);
             };
+            if only_if_idle && group.has_bulk_commands() {
+                return Ok(ticks);
+            }
             // The replica may lag a little: then one command too many is sent.
             let overdue = self.inner.groups.reads.read(&group, has_overdue_cleanup).await;
             let overdue = overdue.map_err(|error| internal(&error))?;

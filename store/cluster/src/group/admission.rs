@@ -57,6 +57,9 @@ const LONG_TURN: Duration = Duration::from_millis(50);
 /// Pause that suffices for the consecutive store calls of one delivery or IMAP command.
 const SUFFICIENT_PAUSE: Duration = Duration::from_secs(1);
 
+/// Time within which the next step of a large MOVE or EXPUNGE arrives, even from a distant node.
+const STEP_GAP_MAX: Duration = Duration::from_millis(250);
+
 type AccountKey = Option<u64>;
 
 /// Admission control of one group.
@@ -78,6 +81,8 @@ struct AdmissionState {
     has_delayed_others: bool,
     /// Time up to which the queue counts as moving.
     moving_until: Instant,
+    /// Time up to which a further step of an account's last large command may arrive.
+    next_step_until: Instant,
     history: LoadHistory,
 }
 
@@ -103,6 +108,7 @@ impl AdmissionControl {
                 holder: None,
                 has_delayed_others: false,
                 moving_until: Instant::now(),
+                next_step_until: Instant::now(),
                 history: LoadHistory::new(),
             }),
             runtime: Handle::current(),
@@ -169,6 +175,12 @@ impl AdmissionControl {
     /// True if large commands are being applied, or the queue for them is moving.
     pub(super) fn is_busy(&self) -> bool {
         self.progress.is_applying() || Instant::now() < self.state.lock().moving_until
+    }
+
+    /// True if an account's command awaits the turn, holds it, or has only just released it.
+    pub(super) fn has_bulk_commands(&self) -> bool {
+        let state = self.state.lock();
+        state.places.total > state.places.of(None) || Instant::now() < state.next_step_until
     }
 
     pub(super) fn load(&self, shard: ShardId) -> GroupLoad {
@@ -243,6 +255,9 @@ impl Drop for Admission {
         let mut state = control.state.lock();
         state.window.remove(self.account, self.window_items);
         state.places.remove(self.account, self.places);
+        if self.turn.is_some() && self.account.is_some() {
+            state.next_step_until = Instant::now() + STEP_GAP_MAX;
+        }
         drop(state);
         if let Some((turn, before)) = self.turn.take() {
             control.end_turn(turn, control.progress.total() - before, self.has_followers);

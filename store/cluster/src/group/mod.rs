@@ -97,6 +97,12 @@ pub trait ConsensusGroup: Send + Sync + 'static {
         false
     }
 
+    /// True if accounts are sending large commands through this replica. Background work that can
+    /// wait should not compete for their turns.
+    fn has_bulk_commands(&self) -> bool {
+        false
+    }
+
     /// Returns the leader known to this replica, and its term. A later one may exist. While a
     /// replica names itself with the same term, its state only advances. A replica that names
     /// another node has not voted for a later one.

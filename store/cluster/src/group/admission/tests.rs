@@ -110,6 +110,21 @@ async fn one_long_command_is_an_overload_only_if_it_delays_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_large_commands_of_accounts_count_as_bulk() {
+    let control = AdmissionControl::new(Arc::default());
+    let tick = WorkEstimate { items: 2000, ..WorkEstimate::default() };
+    for (work, is_bulk) in [(tick, false), (copy(1, 100), false), (copy(1, 1000), true)] {
+        let admission = control.admit(work, 100, false).await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(control.has_bulk_commands(), is_bulk);
+        drop(admission);
+        assert_eq!(control.has_bulk_commands(), is_bulk, "between two steps");
+        sleep(STEP_GAP_MAX).await;
+        assert!(!control.has_bulk_commands());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn cancelled_commands_free_their_places_and_small_ones_need_none() {
     let control = AdmissionControl::new(Arc::default());
     let try_admit = |items| control.admit(copy(1, items), 100, false).now_or_never();

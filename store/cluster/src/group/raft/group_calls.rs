@@ -176,6 +176,10 @@ impl ConsensusGroup for RaftGroup {
         self.is_leader() && self.admission.is_busy()
     }
 
+    fn has_bulk_commands(&self) -> bool {
+        self.admission.has_bulk_commands()
+    }
+
     fn leader_and_term(&self) -> Option<(NodeId, u64)> {
         let leader = self.replica_state.leader_vote()?.leader_id;
         self.is_serving().then_some((NodeId(leader.node_id), leader.term))
