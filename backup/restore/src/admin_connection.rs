@@ -63,13 +63,14 @@ impl AdminConnection {
         *self.feature_level.get_or_init(fetch) >= Some(feature.level())
     }
 
-    /// True if the node's status showed unrepaired damage at the first call.
+    /// True if the node's status showed unrepaired damage or a lost pack at the first call.
     pub(super) fn reports_damage(&self) -> Result<bool, RestoreError> {
         if let Some(known) = self.reports_damage.get() {
             return Ok(*known);
         }
-        let scrub = self.send(AdminRequest::status())?.scrub;
-        let has_damage = scrub.is_some_and(|scrub| !scrub.damage.is_empty());
+        let status = self.send(AdminRequest::status())?;
+        let has_damage = status.scrub.is_some_and(|scrub| !scrub.damage.is_empty())
+            || status.cold.is_some_and(|cold| cold.lost_packs > 0);
         Ok(*self.reports_damage.get_or_init(|| has_damage))
     }
 

@@ -249,10 +249,11 @@ pub(crate) fn repair_bodies(
     context: &Context,
     dry_run: bool,
 ) -> Result<MergeReport, RestoreError> {
-    let damage = server.send(AdminRequest::status())?.scrub.unwrap_or_default().damage;
-    let messages = damage.iter().flat_map(|damage| &damage.messages);
-    let damaged: HashSet<Address> =
-        messages.filter_map(|message| Address::parse(&message.account).ok()).collect();
+    let status = server.send(AdminRequest::status())?;
+    let (scrub, cold) = (status.scrub.unwrap_or_default(), status.cold.unwrap_or_default());
+    let messages = scrub.damage.iter().flat_map(|damage| &damage.messages);
+    let accounts = messages.map(|message| &message.account).chain(&cold.lost_accounts);
+    let damaged: HashSet<Address> = accounts.filter_map(|of| Address::parse(of).ok()).collect();
     let mut report = MergeReport { dry_run, is_repair: true, ..MergeReport::default() };
     let merge = Merge { server, target, identity, context, dry_run };
     let source = RepositorySource::open_beside_server(target, identity, None, context)?;
