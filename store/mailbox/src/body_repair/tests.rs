@@ -246,7 +246,7 @@ fn move_keeps_every_intact_piece_of_a_damaged_chunk() {
     }
 }
 
-fn first_chunk(view: &dyn mailrook_kv::ReadView) -> Result<Option<Vec<BodyChunk>>, KvError> {
+fn first_chunk(view: &dyn ReadView) -> Result<Option<Vec<BodyChunk>>, KvError> {
     let chunks = crate::body::chunks(view, &body(1).hash, 0, 1)?;
     Ok(chunks.map(|chunks| chunks.into_iter().map(crate::LoadedChunk::join).collect()))
 }
