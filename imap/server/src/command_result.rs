@@ -178,6 +178,9 @@ pub(crate) fn store_error_reply(error: &StoreError) -> TaggedResponse {
         StoreError::Unavailable(cause) if cause == StoreError::OVERLOADED => {
             TaggedResponse::no(StoreError::OVERLOADED).with_code(ImapResponseCode::Unavailable)
         }
+        StoreError::Unavailable(cause) if cause == StoreError::COLD_TIER => {
+            TaggedResponse::no(StoreError::COLD_TIER).with_code(ImapResponseCode::Unavailable)
+        }
         StoreError::Unavailable(_) => {
             TaggedResponse::no("the mail store is temporarily unavailable, try again later")
                 .with_code(ImapResponseCode::Unavailable)

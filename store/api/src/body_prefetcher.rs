@@ -15,7 +15,8 @@ pub trait BodyPrefetcher: Send {
         ranges: Vec<(BlobHash, Range<u32>)>,
     ) -> Option<BoxFuture<'static, Vec<Bytes>>>;
 
-    /// True if recent reads have waited for a slow disk, so that more should be in flight.
+    /// True if recent reads have waited for a slow disk or the cold tier, so that more should be in
+    /// flight.
     fn is_disk_bound(&self) -> bool {
         false
     }

@@ -147,6 +147,18 @@ pub trait Mailstore: Send + Sync + 'static {
         end: u32,
     ) -> StoreFuture<'_, Bytes>;
 
+    /// Like [`Mailstore::read_body`], for bytes that are not needed yet. Fails sooner if the cold tier
+    /// is stalled.
+    fn read_body_ahead(
+        &self,
+        account: AccountId,
+        hash: BlobHash,
+        start: u32,
+        end: u32,
+    ) -> StoreFuture<'_, Bytes> {
+        self.read_body(account, hash, start, end)
+    }
+
     /// Returns a prefetcher for one download; `None` if the store cannot prefetch.
     fn body_prefetcher(&self, _account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {
         None

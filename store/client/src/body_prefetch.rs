@@ -3,11 +3,19 @@
 //! While the bytes are cached, a download has one thread at a time, which reads a whole batch. While
 //! reads wait for the disk, each thread gets about a millisecond of ranges. A batch is decoded in a
 //! turn of the bulk pool, after its reads have released the store. On an otherwise idle server,
-//! further batches run on [`SpareCores`].
+//! further batches run on [`SpareCores`]. A batch reads its cold parts together, and holds no thread,
+//! slot or turn meanwhile.
 
 mod disk_slots;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -26,6 +34,7 @@ use self::disk_slots::{AccountSlots, ReadTimer};
 use crate::{
     StoreClient,
     body_reads::BodyRange,
+    group_client::cold_reads::{ReadPurpose, has_cold_parts},
     read_offload::{start, with_follower_timeout},
 };
 
@@ -59,6 +68,8 @@ pub(crate) struct Download {
     slots: Arc<AccountSlots>,
     /// Closes when the latest batch lets the next one begin.
     previous: Option<oneshot::Receiver<()>>,
+    /// True from the first cold part on, until the tier fails.
+    is_tier_bound: Arc<AtomicBool>,
 }
 
 struct Batch {
@@ -68,6 +79,9 @@ struct Batch {
     replica: Arc<dyn ConsensusGroup>,
     slots: Arc<AccountSlots>,
     ranges: Vec<BodyRange>,
+    is_tier_bound: Arc<AtomicBool>,
+    /// True once the batch has left the replica for the cold tier.
+    awaits_tier: AtomicBool,
 }
 
 /// Result of a thread that reads ranges one after another.
@@ -79,7 +93,8 @@ enum SequentialRead {
 
 impl Download {
     pub(crate) fn new(client: StoreClient, account: AccountId) -> Download {
-        Download { slots: client.inner.prefetch_slots.of(account), client, account, previous: None }
+        let slots = client.inner.prefetch_slots.of(account);
+        Download { slots, client, account, previous: None, is_tier_bound: Arc::default() }
     }
 }
 
@@ -94,23 +109,29 @@ impl BodyPrefetcher for Download {
             replica: Arc::clone(&replica),
             slots: Arc::clone(&self.slots),
             ranges,
+            is_tier_bound: Arc::clone(&self.is_tier_bound),
+            awaits_tier: AtomicBool::new(false),
         });
         let (next, closed) = oneshot::channel();
         // Dropping the set cancels the reads that have not started.
         let mut task = JoinSet::new();
-        task.spawn(batch.run(self.previous.replace(closed), next));
-        let joined = async move {
-            match task.join_next().await {
-                Some(Ok(result)) => result,
-                _ => Ok(Vec::new()),
-            }
+        task.spawn(Arc::clone(&batch).run(self.previous.replace(closed), next));
+        let bodies = async move {
+            let in_time =
+                with_follower_timeout(replica, async { Ok(task.join_next().await) }).await;
+            let joined = match in_time {
+                Ok(joined) => joined,
+                // The leader would be no faster.
+                Err(_) if batch.awaits_tier.load(Ordering::Relaxed) => task.join_next().await,
+                Err(_) => None,
+            };
+            joined.and_then(Result::ok).and_then(Result::ok).unwrap_or_default()
         };
-        let bodies = with_follower_timeout(replica, joined);
-        Some(bodies.map(Result::unwrap_or_default).boxed())
+        Some(bodies.boxed())
     }
 
     fn is_disk_bound(&self) -> bool {
-        self.slots.is_disk_slow()
+        self.slots.is_disk_slow() || self.is_tier_bound.load(Ordering::Relaxed)
     }
 }
 
@@ -147,16 +168,34 @@ impl Batch {
                 }
             }
         }
-        let _next = next.filter(|_| !self.slots.is_disk_bound());
+        let next = next.filter(|_| !self.slots.is_disk_bound());
         let mut stored = Vec::with_capacity(at);
         for read in reads {
             stored.extend(read.await?);
+        }
+        if needs_tier(&stored) {
+            drop(next);
+            self.read_cold_parts(&mut stored).await;
         }
         let pool = self.client.inner.bulk_pool.clone();
         let turn = timeout(POOL_WAIT_MAX, pool.turn(self.account, self.raw_len())).await;
         match turn {
             Ok(turn) => start(turn, move || Ok(self.decode(stored))).await,
             Err(_elapsed) => Ok(self.decode(stored)),
+        }
+    }
+
+    /// Fills the ranges that have cold parts, or marks them as failed.
+    async fn read_cold_parts(&self, stored: &mut [Option<Vec<LoadedChunk>>]) {
+        self.awaits_tier.store(true, Ordering::Relaxed);
+        self.is_tier_bound.store(true, Ordering::Relaxed);
+        let chunks = Vec::from_iter(stored.iter_mut().flatten().flatten());
+        let groups = &self.client.inner.groups;
+        if groups.fill_cold_parts(self.account, ReadPurpose::ReadAhead, chunks).await.is_err() {
+            self.is_tier_bound.store(false, Ordering::Relaxed);
+            for range in stored {
+                range.take_if(|chunks| has_cold_parts(chunks));
+            }
         }
     }
 
@@ -180,7 +219,7 @@ impl Batch {
         has_core: bool,
     ) -> Result<SequentialRead, GroupError> {
         let stored = self.read(first..self.ranges.len(), AccountSlots::is_disk_bound)?;
-        if stored.len() == self.ranges.len() {
+        if stored.len() == self.ranges.len() && !needs_tier(&stored) {
             let pool = &self.client.inner.bulk_pool;
             let turn = match has_core {
                 true => None,
@@ -228,4 +267,8 @@ impl Batch {
     fn raw_len(&self) -> usize {
         self.ranges.iter().map(|(_, range)| range.len()).sum()
     }
+}
+
+fn needs_tier(stored: &[Option<Vec<LoadedChunk>>]) -> bool {
+    stored.iter().flatten().any(|chunks| has_cold_parts(chunks))
 }

@@ -11,7 +11,10 @@ use mailrook_types::{AccountId, BlobHash, Feature, ShardId};
 
 use crate::{
     StoreClient,
-    group_client::answer_shard_query,
+    group_client::{
+        answer_shard_query,
+        cold_reads::{ReadPurpose, has_cold_parts},
+    },
     wire::{self, StoreRequestKind},
 };
 
@@ -26,6 +29,7 @@ impl StoreClient {
         hash: BlobHash,
         start: u32,
         end: u32,
+        purpose: ReadPurpose,
     ) -> Result<Bytes, StoreError> {
         let end = end.min(start.saturating_add(BODY_READ_MAX));
         if start >= end {
@@ -34,18 +38,18 @@ impl StoreClient {
         let missing = || StoreError::Internal(format!("body {hash} does not exist"));
         let wanted = (hash, start..end);
         let mut shard = self.shard_of(account).await?.ok_or_else(missing)?;
-        let mut chunks = self.load_chunks(shard, &wanted).await?;
+        let mut chunks = self.load_chunks(account, purpose, shard, &wanted).await?;
         if chunks.is_none() {
             // Bodies belong to no account, so the shard cannot report that the account has moved.
             self.wait_for_moved_account(account, &mut self.begin_move_wait()).await?;
             shard = self.shard_of(account).await?.ok_or_else(missing)?;
-            chunks = self.load_chunks(shard, &wanted).await?;
+            chunks = self.load_chunks(account, purpose, shard, &wanted).await?;
         }
         if chunks.is_none()
             && let Some(before) = self.inner.placement.previous_shard(account)
         {
             // The message was removed while it was read, before the account moved.
-            chunks = self.load_chunks(before, &wanted).await?;
+            chunks = self.load_chunks(account, purpose, before, &wanted).await?;
         }
         let chunks = chunks.ok_or_else(missing)?;
         let bytes = chunks.iter().map(LoadedChunk::stored_len).sum();
@@ -57,21 +61,36 @@ impl StoreClient {
     /// reads from the leader. Returns `None` if the body does not exist.
     async fn load_chunks(
         &self,
+        account: AccountId,
+        purpose: ReadPurpose,
         shard: ShardId,
         wanted: &BodyRange,
     ) -> Result<Option<Vec<LoadedChunk>>, StoreError> {
         let groups = &self.inner.groups;
         if let Some(replica) = groups.local_replica(shard)
-            && let Ok(Ok(Some(chunks))) = groups.reads.query(&replica, wanted, false, load).await
+            && let Ok(Ok(Some(mut chunks))) =
+                groups.reads.query(&replica, wanted, false, load).await
         {
-            return Ok(Some(chunks));
+            if !has_cold_parts(&chunks) {
+                return Ok(Some(chunks));
+            }
+            let all = Vec::from_iter(&mut chunks);
+            let filled = Box::pin(groups.fill_cold_parts(account, purpose, all)).await;
+            match filled {
+                Ok(()) => return Ok(Some(chunks)),
+                // The replica may not know yet that a part has left this pack.
+                Err(error) if error.pack().is_some() => {}
+                Err(error) => return Err(error.into()),
+            }
         }
         // Boxed, so that a local read does not carry this state.
-        Box::pin(self.load_from_leader(shard, wanted.clone())).await
+        Box::pin(self.load_from_leader(account, purpose, shard, wanted.clone())).await
     }
 
     async fn load_from_leader(
         &self,
+        account: AccountId,
+        purpose: ReadPurpose,
         shard: ShardId,
         (hash, range): BodyRange,
     ) -> Result<Option<Vec<LoadedChunk>>, StoreError> {
@@ -85,6 +104,11 @@ impl StoreClient {
         let here = |group| async move { answer_shard_query(groups, &group, query).await };
         let there = || wire::encode_request(shard, StoreRequestKind::Query, &query.encode());
         let answer = groups.query_leader(shard, here, there, ShardAnswer::decode).await?;
+        if let ShardAnswer::ColdChunks(mut chunks) = answer {
+            let all = Vec::from_iter(&mut chunks);
+            groups.fill_cold_parts(account, purpose, all).await?;
+            return Ok(Some(chunks));
+        }
         let chunks = call.decoder.decode(answer)?;
         Ok(chunks.map(|chunks| chunks.into_iter().map(LoadedChunk::from).collect()))
     }

@@ -3,6 +3,7 @@
 
 mod busy_leader;
 mod chunk_salvage;
+pub(crate) mod cold_reads;
 mod covered_reads;
 mod follower_query;
 mod local_reads;
@@ -202,7 +203,12 @@ impl GroupClient {
             return Ok(answer);
         }
         let read = self.query_shard_leader(shard, query, CallEffect::EndsSharing);
-        Ok(read.await?.0)
+        let (answer, _) = read.await?;
+        if !matches!(answer, ShardAnswer::ColdChunks(_) | ShardAnswer::ColdBodies(_)) {
+            return Ok(answer);
+        }
+        // Boxed, so that other queries do not carry this state.
+        Box::pin(self.resolve_cold_parts(answer)).await
     }
 
     /// Returns a shard's log time, which determines when its data expires.
@@ -533,7 +539,8 @@ pub(crate) async fn answer_meta_query(
 
 /// Answers a chunk query from the local replica without a read barrier: a hash identifies the same
 /// bytes on every replica at all times. Returns `None` for other queries, and if the replica is slow or
-/// lacks the body, which may still exist on the leader.
+/// lacks the body, which may still exist on the leader. The same goes for cold parts, whose locations
+/// can change.
 async fn read_local_chunks(
     calls: &GroupClient,
     shard: ShardId,

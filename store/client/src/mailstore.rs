@@ -18,7 +18,8 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, BlobHash, Call, Feature, MessageId, OperationId, UidSet};
 
 use crate::{
-    StoreClient, account_load::answer_bytes, body_prefetch::Download, upload::StoredMessageParts,
+    StoreClient, account_load::answer_bytes, body_prefetch::Download,
+    group_client::cold_reads::ReadPurpose, upload::StoredMessageParts,
 };
 
 /// Maximum attempts per command. After each refusal, the client supplies the missing body or
@@ -460,7 +461,18 @@ impl Mailstore for StoreClient {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         self.count_body_read();
-        self.body_now(account, hash, start, end).boxed()
+        self.body_now(account, hash, start, end, ReadPurpose::Demand).boxed()
+    }
+
+    fn read_body_ahead(
+        &self,
+        account: AccountId,
+        hash: BlobHash,
+        start: u32,
+        end: u32,
+    ) -> StoreFuture<'_, Bytes> {
+        self.count_body_read();
+        self.body_now(account, hash, start, end, ReadPurpose::ReadAhead).boxed()
     }
 
     fn body_prefetcher(&self, account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {

@@ -7,18 +7,28 @@ use mailrook_mailbox::{ColdPart, LoadedChunk, PackId};
 use mailrook_pacing::FairQueue;
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep, timeout},
+};
 
 use crate::{PackStore, TierError, pack::RangeRequest};
 
 /// Maximum number of requests in flight. With one chunk each, that is 300 MB/s at 50 ms.
-const SLOTS: usize = 64;
+pub(crate) const SLOTS: usize = 64;
 
 /// Maximum size of a request, and so of a slot's buffer.
 const REQUEST_BYTES_MAX: u64 = 1 << 20;
 
 /// Time for a read, including its wait for slots. Mail clients give up after a minute or more.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time without a response to any request after which the tier counts as stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+/// Time for which reads fail at once after one has failed on a stalled tier. Otherwise a command would
+/// wait again for each of its messages. A late response ends the pause.
+pub(crate) const PAUSE: Duration = Duration::from_secs(5);
 
 /// Typical duration of a request, by which accounts take turns.
 const REQUEST_TIME: Duration = Duration::from_millis(50);
@@ -59,6 +69,9 @@ struct ReaderState {
     totals: ReadTotals,
     failure: Option<ReadFailure>,
     suspects: BTreeSet<PackId>,
+    /// Number of requests that the storage has answered, rightly or not.
+    responses: u64,
+    paused_until: Option<Instant>,
 }
 
 impl Default for ColdReader {
@@ -131,17 +144,36 @@ impl ColdReader {
         if parts.is_empty() {
             return Ok(Vec::new());
         }
+        let (begun, seen) = (Instant::now(), self.state.lock().responses);
+        if self.state.lock().paused_until.is_some_and(|until| begun < until) {
+            self.state.lock().totals.failures += 1;
+            return Err(stalled_error());
+        }
         let requests = RangeRequest::plan(parts, REQUEST_BYTES_MAX).into_iter();
         let all = try_join_all(requests.map(|request| self.send(account, request)));
         let responses = timeout(TIMEOUT, all).await.unwrap_or_else(|_| {
             Err(TierError::Unavailable(format!("no response within {} s", TIMEOUT.as_secs())))
         });
+        if begun.elapsed() >= STALLED_AFTER && self.state.lock().responses == seen {
+            self.state.lock().paused_until = Some(Instant::now() + PAUSE);
+        }
         let mut values = vec![Vec::new(); parts.len()];
         let responses = responses.inspect_err(|error| self.record(error))?;
         for (index, value) in responses.into_iter().flatten() {
             values[index] = value;
         }
         Ok(values)
+    }
+
+    /// Completes once the storage has been silent for a few seconds. An optional read races against it.
+    pub async fn stalled(&self) -> TierError {
+        loop {
+            let seen = self.state.lock().responses;
+            sleep(STALLED_AFTER).await;
+            if self.state.lock().responses == seen {
+                return stalled_error();
+            }
+        }
     }
 
     /// The thread keeps its slot after a timeout, so the number of hung threads is bounded.
@@ -158,10 +190,17 @@ impl ColdReader {
             totals.bytes += request.range.end - request.range.start;
         }
         let (sender, response) = oneshot::channel();
+        let state = Arc::clone(&self.state);
         // Not tokio's blocking pool, for which a shutdown would wait.
         let thread = std::thread::Builder::new().name("cold-read".to_owned()).spawn(move || {
             let _slot = slot;
-            let _cancelled = sender.send(request.send(&*store));
+            let result = request.send(&*store);
+            if !matches!(result, Err(TierError::Unavailable(_))) {
+                let state = &mut *state.lock();
+                state.responses += 1;
+                state.paused_until = None;
+            }
+            let _cancelled = sender.send(result);
         });
         thread.map_err(|error| TierError::Unavailable(format!("cannot start a read: {error}")))?;
         response.await.map_err(|_| TierError::Unavailable("a read has panicked".to_owned()))?
@@ -178,4 +217,8 @@ impl ColdReader {
             state.suspects.extend(error.pack());
         }
     }
+}
+
+fn stalled_error() -> TierError {
+    TierError::Unavailable("the storage is not responding".to_owned())
 }

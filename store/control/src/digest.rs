@@ -19,7 +19,11 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{GroupError, Node};
 use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView, RecordError, ScanDirection, prefix_end};
-use mailrook_mailbox::{PART_KEYS, read_stored_chunk};
+use mailrook_mailbox::{
+    PART_KEYS,
+    cold::{StoredPart, chunk_parts},
+    read_stored_chunk,
+};
 use mailrook_store_api::decompress_chunk;
 use mailrook_transport::{ClusterNetwork, LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId};
@@ -35,7 +39,8 @@ pub type ReplicaDigest = [u8; 32];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChunkForm {
     Stored,
-    /// Slower, but independent of the encoding, which a repair can change on one replica.
+    /// Slower, but independent of the encoding, which a repair can change on one replica. A chunk with
+    /// cold parts cannot be decoded without the tier, and enters as it is stored.
     Decoded,
 }
 
@@ -222,7 +227,7 @@ fn compute_digest(
     for space in KeySpace::ALL {
         let mut read = Ok(());
         state.scan(space, &[], &END, ScanDirection::Forward, &mut |key, value| {
-            if key.starts_with(PART_KEYS) {
+            if key.starts_with(PART_KEYS) && !is_cold_part(space, key, value) {
                 missing_parts += if space == KeySpace::Body { -1 } else { 1 };
             }
             let value = match compared_value(state, form, space, key, value) {
@@ -259,12 +264,21 @@ fn compared_value<'a>(
 ) -> Result<Cow<'a, [u8]>, KvError> {
     let is_chunk = space == KeySpace::Body && !key.starts_with(PART_KEYS);
     if is_chunk && (form == ChunkForm::Decoded || stored == LOST_BODY) {
-        let chunk = read_stored_chunk(state, key)?;
+        let is_cold = |part: &StoredPart| part.location.is_some();
+        let chunk = match read_stored_chunk(state, key) {
+            Err(KvError::Engine(_)) if chunk_parts(state, key)?.iter().any(is_cold) => None,
+            chunk => chunk?,
+        };
         if let Some(Ok(decoded)) = chunk.map(decompress_chunk) {
             return Ok(Cow::Owned(decoded));
         }
     }
     Ok(Cow::Borrowed(stored))
+}
+
+fn is_cold_part(space: KeySpace, key: &[u8], value: &[u8]) -> bool {
+    space == KeySpace::Index
+        && matches!(StoredPart::from_record(key, value), Ok(Some(part)) if part.location.is_some())
 }
 
 /// Reads each part by its key. The replica fails the read of a missing one, and has it repaired.
@@ -284,7 +298,8 @@ fn read_parts(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<(), KvErro
 
 #[cfg(test)]
 mod tests {
-    use mailrook_kv::{KvStore, KvWriteBatch, MemorySnapshot, MemoryStore};
+    use mailrook_kv::{KvStore, KvWriteBatch, MemorySnapshot, MemoryStore, encode};
+    use mailrook_mailbox::{ColdLocation, PackId, PartKey, SplitChunk};
 
     use super::*;
 
@@ -338,6 +353,27 @@ mod tests {
         // Uncompressed, and as an LZ4 block.
         assert_eq!(digest(b"xyz\x01"), digest(b"\x03\0\0\0\x30xyz\x02"));
         assert_ne!(digest(b"xyz\x01"), digest(b"xyy\x01"));
+    }
+
+    #[test]
+    fn chunk_with_a_cold_part_is_compared_without_the_tier() {
+        let digest = |layout: &[u8], form| {
+            let part = [7_u8; 32];
+            let pack = PackId { cluster: 1, shard: ShardId(1), number: 1 };
+            let location = ColdLocation { pack, offset: 0, key: PartKey([1; 32]) };
+            let chunk = SplitChunk { base64_len: 4, layout, parts: vec![part.as_slice()] };
+            // The stored forms of the part's record, the chunk's list of parts, and the chunk.
+            let (store, mut batch) = (MemoryStore::new(), KvWriteBatch::default());
+            let record = encode(&(1_u8, 1_u64, 3_u64, Some(0_i64), location));
+            batch.put(KeySpace::Index, [PART_KEYS, part.as_slice()].concat(), record);
+            batch.put(KeySpace::Index, vec![0x22], encode(&(0_u8, 4_u32, vec![part])));
+            batch.put(KeySpace::Body, vec![0x22], [chunk.encode(), vec![5]].concat());
+            store.write(batch).unwrap();
+            compute_digest(&store.snapshot(), form, &AtomicBool::new(false)).unwrap()
+        };
+        for form in [ChunkForm::Stored, ChunkForm::Decoded] {
+            assert_ne!(digest(b"one".as_slice(), form), digest(b"two".as_slice(), form));
+        }
     }
 
     #[test]

@@ -150,13 +150,18 @@ impl BodyReadAhead {
         let reads_max = slots.as_ref().map_or(0, SemaphorePermit::num_permits);
         let wanted =
             (self.state.lock()).begin_window(store.memory_pool(), account, range.end, reads_max);
-        let _slots = slots.and_then(|mut slots| slots.split(wanted.len()));
+        let slots = slots.and_then(|mut slots| slots.split(wanted.len()));
         let ahead = join_all(wanted.into_iter().map(|(hash, range)| async move {
             let start = range.start;
-            let bytes = store.read_body(account, hash, start, range.end).await;
+            let bytes = store.read_body_ahead(account, hash, start, range.end).await;
             bytes.ok().map(|bytes| Piece { hash, start, bytes })
         }));
-        let (bytes, ahead) = try_join(read, async { Ok(ahead.await) }).await?;
+        // The slots are freed with their reads: `read` may wait much longer for the cold tier.
+        let ahead = async move {
+            let _slots = slots;
+            Ok(ahead.await)
+        };
+        let (bytes, ahead) = try_join(read, ahead).await?;
         let own = Piece { hash, start: range.start, bytes: bytes.clone() };
         let window = ahead.into_iter().flatten().chain([own]);
         self.state.lock().window.pieces = window.collect();

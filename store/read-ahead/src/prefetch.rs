@@ -22,7 +22,8 @@ const BATCH_KIB_MAX: u32 = 512;
 /// busy.
 const BATCHES_MAX: usize = 3;
 
-/// Replaces [`BATCHES_MAX`] while reads wait for a slow disk: at least 48 reads of whole chunks.
+/// Replaces [`BATCHES_MAX`] while reads wait for a slow disk or the cold tier: at least 48 reads of
+/// whole chunks.
 const DISK_BOUND_BATCHES_MAX: usize = 24;
 
 /// Maximum number of further reads in a short plan, such as one conversation. A short plan

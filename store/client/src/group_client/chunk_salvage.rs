@@ -3,6 +3,7 @@
 //! A move deletes its source, so a chunk counts as lost only if every member says so.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -10,14 +11,15 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use mailrook_cluster::ConsensusGroup;
+use mailrook_cold::{ColdView, TierError};
 use mailrook_kv::{decode, encode};
-use mailrook_mailbox::{BodyChunk, ChunkCondition, ChunkRemains, inspect_chunk};
+use mailrook_mailbox::{BodyChunk, ChunkCondition, ChunkRemains, ColdPart, inspect_chunk};
 use mailrook_store_api::StoreError;
 use mailrook_types::{BlobHash, Feature, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{GroupClient, TRY_MAX};
+use super::{AttemptError, GroupClient, TRY_MAX};
 use crate::wire::{self, GroupFailure, StoreRequestKind};
 
 /// Response to [`StoreRequestKind::InspectChunk`].
@@ -45,15 +47,23 @@ impl GroupClient {
         for node in nodes {
             calls.push(timeout(TRY_MAX, self.inspect_on(node, shard, encode(&(hash, number)))));
         }
-        let mut inspections = BTreeMap::new();
+        let (mut inspections, mut has_tier_failed) = (BTreeMap::new(), false);
         while let Some(response) = calls.next().await {
-            let Ok(Some((node, inspection))) = response else {
-                continue;
+            let (node, inspection) = match response {
+                Ok(Ok(found)) => found,
+                Ok(Err(AttemptError::Group(GroupFailure::Internal(cause)))) => {
+                    has_tier_failed |= cause == StoreError::COLD_TIER;
+                    continue;
+                }
+                _ => continue,
             };
             if let ChunkCondition::Intact(chunk) = inspection.condition {
                 return Ok(chunk);
             }
             inspections.insert(node.0, inspection);
+        }
+        if has_tier_failed {
+            return Err(StoreError::Unavailable(StoreError::COLD_TIER.to_owned()));
         }
         Ok(confirm_loss(inspections)?.to_chunk())
     }
@@ -65,33 +75,62 @@ impl GroupClient {
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
         let (hash, number) = decode::<(BlobHash, u32)>(body).map_err(failure)?;
-        // The replica replaces the result of a read that meets damage with an error.
-        let (sender, result) = oneshot::channel();
-        let read = self.reads.read_from_disk(group, move |state, _| {
-            sender.send(inspect_chunk(state, &hash, number)).is_ok()
-        });
-        let _damage = read.await;
-        let condition = result.await.map_err(failure)?.map_err(failure)?;
+        let (mut condition, cold) = self.inspect(group, hash, number, BTreeMap::new()).await?;
+        if !cold.is_empty() {
+            let tier_failure = || failure(StoreError::COLD_TIER);
+            // The caller would mistake a late response for a silent replica.
+            let read = timeout(TRY_MAX / 2, self.cold.read(None, &cold)).await;
+            let values = read.ok().and_then(Result::ok).ok_or_else(tier_failure)?;
+            let fetched = BTreeMap::from_iter(cold.iter().map(|part| part.digest).zip(values));
+            let (found, unfetched) = self.inspect(group, hash, number, fetched).await?;
+            condition = unfetched.is_empty().then_some(found).ok_or_else(tier_failure)?;
+        }
         let status = group.status();
         let members = status.voters.iter().chain(&status.learners).copied().collect();
         Ok(encode(&Inspection { members, condition }).into())
     }
 
-    /// Returns `None` if the node is unreachable, or has no replica that serves reads.
+    /// Inspects a chunk, given the bytes of cold parts by digest. Also returns its other cold parts;
+    /// the condition is valid only if there are none.
+    async fn inspect(
+        &self,
+        group: &Arc<dyn ConsensusGroup>,
+        hash: BlobHash,
+        number: u32,
+        fetched: BTreeMap<[u8; 32], Vec<u8>>,
+    ) -> Result<(ChunkCondition, Vec<ColdPart>), GroupFailure> {
+        // The replica replaces the result of a read that meets damage with an error.
+        let (sender, result) = oneshot::channel();
+        let read = self.reads.read_from_disk(group, move |state, _| {
+            let unfetched = RefCell::new(Vec::new());
+            let fetch = |part: &ColdPart| -> Result<Vec<u8>, TierError> {
+                let value = fetched.get(&part.digest).cloned();
+                unfetched.borrow_mut().extend(value.is_none().then_some(*part));
+                Ok(value.unwrap_or_default())
+            };
+            let condition = inspect_chunk(&ColdView { state, fetch }, &hash, number);
+            sender.send((condition, unfetched.take())).is_ok()
+        });
+        let _damage = read.await;
+        let (condition, unfetched) = result.await.map_err(failure)?;
+        Ok((condition.map_err(failure)?, unfetched))
+    }
+
+    /// Fails if the node is unreachable, or has no replica that serves reads.
     async fn inspect_on(
         &self,
         node: NodeId,
         shard: ShardId,
         body: Vec<u8>,
-    ) -> Option<(NodeId, Inspection)> {
+    ) -> Result<(NodeId, Inspection), AttemptError> {
         let reply = if node == self.routes.connectivity.network.node_id() {
-            let group = self.local_replica(shard)?;
-            self.serve_inspection(&group, &body).await.ok()?
+            let group = self.local_replica(shard).ok_or(AttemptError::NoTarget)?;
+            self.serve_inspection(&group, &body).await.map_err(AttemptError::Group)?
         } else {
             let request = wire::encode_request(shard, StoreRequestKind::InspectChunk, &body);
-            self.call(node, request).await.ok()?
+            self.call(node, request).await?
         };
-        Some((node, decode::<Inspection>(&reply).ok()?))
+        Ok((node, decode::<Inspection>(&reply).map_err(failure).map_err(AttemptError::Group)?))
     }
 }
 

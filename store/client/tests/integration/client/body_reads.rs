@@ -108,7 +108,10 @@ impl ReadView for DiskView<'_> {
     }
 }
 
-async fn store_message(client: &StoreClient, text: &str) -> (AccountId, Arc<PreparedMessage>) {
+pub(super) async fn store_message(
+    client: &StoreClient,
+    text: &str,
+) -> (AccountId, Arc<PreparedMessage>) {
     raise_level(client, Feature::BodyRanges.level()).await;
     assert!(client.has_reached(Feature::BodyRanges));
     let account = add_account(client, "a").await;

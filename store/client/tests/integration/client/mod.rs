@@ -7,6 +7,7 @@ mod append_many;
 mod body_reads;
 mod cached_directory;
 mod cluster;
+mod cold_reads;
 mod delivery;
 mod exactly_once;
 mod expiry;

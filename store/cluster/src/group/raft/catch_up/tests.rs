@@ -260,6 +260,32 @@ async fn body_of_a_changed_record_is_sent_only_if_it_differs() {
     assert!(received.unwrap() < 1_000, "{received:?}");
 }
 
+#[tokio::test]
+async fn value_of_a_part_follows_its_record_to_and_from_the_cold_tier() {
+    /// A local part owns the value with its own key. Any other record is a location.
+    const LOCAL: u8 = 0;
+    let part_keys: BodyKeyDecoder =
+        |key, record| Ok(Vec::from_iter((record == [LOCAL]).then(|| key.to_vec())));
+    let state = |record: Option<u8>| {
+        let mut pairs = Pairs::new();
+        pairs.extend(record.map(|record| ((KeySpace::Index, vec![BODY]), vec![record])));
+        if record == Some(LOCAL) {
+            pairs.insert((KeySpace::Body, vec![BODY]), vec![9; 10_000]);
+        }
+        pairs
+    };
+    let records = [None, Some(LOCAL), Some(1), Some(2)];
+    for theirs in records {
+        for own in records {
+            let (leader, replica) = (store_of(&state(theirs)), store_of(&state(own)));
+            let received = attempt(&leader, &replica, Some(part_keys), usize::MAX).await.unwrap();
+            assert!(pairs_of(&replica) == state(theirs), "{theirs:?}, {own:?}");
+            let is_fetched = theirs == Some(LOCAL) && own != theirs;
+            assert_eq!(received > 1_000, is_fetched, "{theirs:?}, {own:?}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn slow_peer_is_waited_for_and_a_silent_one_is_not() {
     let (slow, mut waiting) = channels();
