@@ -105,8 +105,7 @@ impl StoreClient {
         let there = || wire::encode_request(shard, StoreRequestKind::Query, &query.encode());
         let answer = groups.query_leader(shard, here, there, ShardAnswer::decode).await?;
         if let ShardAnswer::ColdChunks(mut chunks) = answer {
-            let all = Vec::from_iter(&mut chunks);
-            groups.fill_cold_parts(account, purpose, all).await?;
+            groups.fill_cold_parts(account, purpose, Vec::from_iter(&mut chunks)).await?;
             return Ok(Some(chunks));
         }
         let chunks = call.decoder.decode(answer)?;

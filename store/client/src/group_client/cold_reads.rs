@@ -43,13 +43,11 @@ impl GroupClient {
         let join = |chunks: Vec<LoadedChunk>| chunks.into_iter().map(LoadedChunk::join).collect();
         Ok(match answer {
             ShardAnswer::ColdChunks(mut chunks) => {
-                let all = Vec::from_iter(&mut chunks);
-                self.cold.fill(None, all).await?;
+                self.cold.fill(None, Vec::from_iter(&mut chunks)).await?;
                 ShardAnswer::Chunks(join(chunks))
             }
             ShardAnswer::ColdBodies(mut bodies) => {
-                let all = Vec::from_iter(bodies.iter_mut().flatten());
-                self.cold.fill(None, all).await?;
+                self.cold.fill(None, Vec::from_iter(bodies.iter_mut().flatten())).await?;
                 ShardAnswer::Bodies(bodies.into_iter().map(join).collect())
             }
             answer => answer,
