@@ -18,10 +18,10 @@ use mailrook_extract::{Extraction, Extractor};
 use mailrook_kv::ReadView;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_search_index::{Content, IndexHost, IndexStatus, WordIndex};
-use mailrook_store_api::{Mailstore, budget::MemoryPool};
+use mailrook_store_api::{AttachmentTexts, Mailstore, budget::MemoryPool, shard::LoadedChunk};
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::Supervisor;
-use mailrook_types::{AccountId, Domain, ShardId};
+use mailrook_types::{AccountId, BlobHash, Domain, MessageId, NodeId, ShardId};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::{Instant, sleep, timeout_at},
@@ -93,6 +93,7 @@ impl NodeWordIndex {
         jobs.spawn("word-index-attachments", self.clone(), |words| {
             words.index.run(Content::Attachments)
         });
+        jobs.spawn("word-index-cold", self.clone(), |words| words.index.run_deferred());
     }
 
     async fn follow_replicas(&self) {
@@ -211,6 +212,30 @@ impl IndexHost for Host {
                 }
             }
         })
+    }
+
+    fn node_id(&self) -> NodeId {
+        self.node.node_id()
+    }
+
+    fn voters(&self, shard: ShardId) -> Vec<NodeId> {
+        let voters = self.node.group(shard).map(|group| group.status().voters);
+        voters.into_iter().flatten().map(NodeId).collect()
+    }
+
+    fn extracted_texts(
+        &self,
+        node: NodeId,
+        account: (ShardId, AccountId),
+        messages: Vec<(MessageId, BlobHash)>,
+    ) -> BoxFuture<'_, Option<Vec<Option<AttachmentTexts>>>> {
+        Box::pin(self.client.extracted_texts(node, account, messages))
+    }
+
+    fn download<'a>(&'a self, chunks: Vec<&'a mut LoadedChunk>) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(
+            async move { self.client.cold().fill(None, chunks).await.map_err(io::Error::other) },
+        )
     }
 }
 

@@ -3,7 +3,7 @@
 
 use futures::future::BoxFuture;
 use mailrook_search_text::Keyword;
-use mailrook_types::{AccountId, MessageId, ShardId};
+use mailrook_types::{AccountId, BlobHash, MessageId, ShardId};
 use serde::{Deserialize, Serialize};
 
 /// Text of a message's documents, each with its section number (RFC 9051 §6.4.5).
@@ -34,6 +34,10 @@ pub enum WordRequest {
     },
     /// Reads the extracted text of a message. Answered by [`WordReply::Texts`].
     Texts(MessageId),
+    /// Reads the extracted text of messages with these bodies, for another replica's index. A node
+    /// that extracts answers with [`WordReply::Extracted`]. Since
+    /// [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    Extracted(Vec<(MessageId, BlobHash)>),
 }
 
 /// Reply to a [`WordRequest`].
@@ -43,6 +47,9 @@ pub enum WordReply {
     Matches(WordMatches),
     /// Extracted text of a message.
     Texts(AttachmentTexts),
+    /// Text of the first requested messages, or `None` for each that is not extracted. The list is
+    /// empty if the index cannot be read now.
+    Extracted(Vec<Option<AttachmentTexts>>),
 }
 
 /// Result of a lookup, regardless of mailboxes and rights. The default decides nothing.

@@ -69,6 +69,8 @@ pub(crate) struct AccountIndex {
     stored: RoaringTreemap,
     unreadable: RoaringTreemap,
     retried: Instant,
+    /// Copy of the account's [deferred](crate::deferred) messages.
+    pub(crate) deferred: RoaringTreemap,
     /// Segments by [`Content`].
     pub(crate) segments: [Vec<Segment>; 2],
     next_file: u64,
@@ -89,6 +91,7 @@ impl AccountIndex {
             stored: RoaringTreemap::new(),
             unreadable: RoaringTreemap::new(),
             retried: Instant::now(),
+            deferred: RoaringTreemap::new(),
             segments: Default::default(),
             next_file: 0,
             newest: Vec::new(),
@@ -256,9 +259,17 @@ impl AccountIndex {
         missing - self.covered(content)
     }
 
+    /// Missing messages that exist and are readable.
+    pub(crate) fn unindexed(&self, content: Content) -> RoaringTreemap {
+        (self.missing(content) & &self.stored) - &self.unreadable
+    }
+
     /// Missing messages that can be indexed now.
     pub(crate) fn pending(&self, content: Content) -> RoaringTreemap {
-        (self.missing(content) & &self.stored) - &self.unreadable
+        match content {
+            Content::Words => self.unindexed(content),
+            Content::Attachments => self.unindexed(content) - &self.deferred,
+        }
     }
 
     pub(crate) fn batch_outcome(&self, content: Content) -> Step {

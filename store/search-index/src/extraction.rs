@@ -22,19 +22,19 @@ use tokio::{
 use crate::{
     Content, WordIndex,
     account_index::AccountIndex,
-    host::{REPLICA_ERROR, blocking, fingerprint},
+    host::{COLD_PART, REPLICA_ERROR, blocking, fingerprint},
     indexer::Step,
     segment::Entry,
     word_index::AccountKey,
 };
 
 /// Limits at which a batch ends: messages, text and time.
-const BATCH_MESSAGES_MAX: usize = 256;
-const BATCH_BYTES: usize = 1 << 20;
+pub(crate) const BATCH_MESSAGES_MAX: usize = 256;
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
 const BATCH_TIME: Duration = Duration::from_millis(500);
 
 /// Maximum text of all documents of one message, which fits a reply between nodes.
-const MESSAGE_TEXT_BYTES_MAX: usize = 4 << 20;
+pub(crate) const MESSAGE_TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// Encoded bytes that are read to recognize a document.
 const SNIFFED_BYTES: u32 = 4 << 10;
@@ -65,10 +65,17 @@ impl ExtractionState {
 }
 
 /// Text of a message's documents with its body hash; `None` if it is purged.
-type Extracted = Option<(BlobHash, AttachmentTexts)>;
+pub(crate) type Extracted = Option<(BlobHash, AttachmentTexts)>;
+
+/// Storage that an extraction may read.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    Replica,
+    ReplicaAndTier,
+}
 
 impl WordIndex {
-    /// Extracts and indexes the documents of some messages.
+    /// Extracts and indexes the documents of some messages, and defers those with cold parts.
     pub(crate) async fn extract_batch(&self, key: AccountKey) -> io::Result<Step> {
         let pending = self.with_account(key, |account| {
             let pending = account.pending(Content::Attachments);
@@ -87,8 +94,15 @@ impl WordIndex {
         ids.rotate_left(first);
         let (started, mut bytes, mut results) = (Instant::now(), 0, Vec::new());
         for id in ids {
-            let result = self.extract_message(key, id).await;
+            if bytes >= BATCH_BYTES || started.elapsed() >= BATCH_TIME {
+                break;
+            }
+            let result = self.extract_message(key, id, Source::Replica).await;
             match &result {
+                Err(error) if error.kind() == COLD_PART => {
+                    self.0.deferred.add(key, id);
+                    continue;
+                }
                 Ok(Some((_, texts))) => bytes += text_bytes(texts),
                 Err(error) if error.kind() != REPLICA_ERROR => {
                     failures.fetch_add(1, Ordering::Relaxed);
@@ -100,17 +114,18 @@ impl WordIndex {
                 _ => {}
             }
             results.push((id, result));
-            if bytes >= BATCH_BYTES || started.elapsed() >= BATCH_TIME {
-                break;
-            }
+        }
+        if results.is_empty() {
+            return Ok(Step::Unfinished);
         }
         self.write(key, move |account| store(account, &results)).await
     }
 
-    async fn extract_message(
+    pub(crate) async fn extract_message(
         &self,
         (shard, account): AccountKey,
         id: u64,
+        source: Source,
     ) -> io::Result<Extracted> {
         let replica = self.replica(shard);
         let Some((hash, structure, _)) = blocking(move || replica.message(account, id)).await?
@@ -119,7 +134,7 @@ impl WordIndex {
         };
         let mut texts = AttachmentTexts::new();
         for (section, part) in binary_parts(&structure) {
-            let text = self.extract_part(shard, hash, part).await?;
+            let text = self.extract_part(shard, hash, part, source).await?;
             if !text.is_empty() {
                 texts.push((section, text));
                 truncate_longest(&mut texts);
@@ -133,18 +148,34 @@ impl WordIndex {
         shard: ShardId,
         hash: BlobHash,
         part: &BodyPart,
+        source: Source,
     ) -> io::Result<String> {
         let size = part.body_end.saturating_sub(part.body_start);
-        let start = self.read_part(shard, hash, part, size.min(SNIFFED_BYTES)).await?;
-        if size > PART_BYTES_MAX || !self.0.host.may_be_document(&start.0) {
+        let read = |size: u32| self.read_part(shard, hash, part, size, source);
+        if size > PART_BYTES_MAX {
             return Ok(String::new());
         }
+        let (start, _) = read(size.min(SNIFFED_BYTES)).await?;
+        if !self.0.host.may_be_document(&start) {
+            return Ok(String::new());
+        }
+        // A download precedes the turn, for which new mail would wait.
+        let (downloaded, _buffer, unread_bytes) = match source {
+            Source::Replica => (None, None, size),
+            Source::ReplicaAndTier => {
+                let buffer = self.reserve(MemoryUse::Extraction, u64::from(size)).await?;
+                (Some(read(size).await?), Some(buffer), 0)
+            }
+        };
         let state = &self.0.extraction;
         let _turn = state.turn.lock().await;
         // Until the child starts, its memory covers the encoded copy.
-        let bytes = u64::from(size) + mailrook_sizing::extraction_bytes();
+        let bytes = u64::from(unread_bytes) + mailrook_sizing::extraction_bytes();
         let _memory = self.reserve(MemoryUse::Extraction, bytes).await?;
-        let (document, digest) = self.read_part(shard, hash, part, size).await?;
+        let (document, digest) = match downloaded {
+            Some(downloaded) => downloaded,
+            None => read(size).await?,
+        };
         if let Some(text) = state.recent.get(&digest) {
             return Ok(text.to_string());
         }
@@ -175,11 +206,19 @@ impl WordIndex {
         hash: BlobHash,
         part: &BodyPart,
         size: u32,
+        source: Source,
     ) -> io::Result<(Vec<u8>, [u8; 32])> {
         let (replica, encoding) = (self.replica(shard), part.fields.encoding.clone());
         let range = part.body_start..part.body_start + size;
+        let downloaded = match source {
+            Source::Replica => None,
+            Source::ReplicaAndTier => Some(replica.download(hash, range.clone()).await?),
+        };
         blocking(move || {
-            let encoded = replica.body_ranges(hash, &[range])?.pop().unwrap_or_default();
+            let encoded = match downloaded {
+                Some(encoded) => encoded,
+                None => replica.body_ranges(hash, &[range])?.pop().unwrap_or_default(),
+            };
             let decoded = decode_transfer(&encoding, &encoded).unwrap_or(encoded);
             let digest = *blake3::hash(&decoded).as_bytes();
             Ok((decoded, digest))
@@ -189,8 +228,11 @@ impl WordIndex {
 }
 
 /// Writes a segment, without the messages that were erased or indexed in the meantime.
-fn store(account: &mut AccountIndex, results: &[(u64, io::Result<Extracted>)]) -> io::Result<Step> {
-    let pending = account.pending(Content::Attachments);
+pub(crate) fn store(
+    account: &mut AccountIndex,
+    results: &[(u64, io::Result<Extracted>)],
+) -> io::Result<Step> {
+    let pending = account.unindexed(Content::Attachments);
     if pending.is_empty() {
         return Ok(Step::CaughtUp);
     }
@@ -217,7 +259,7 @@ fn store(account: &mut AccountIndex, results: &[(u64, io::Result<Extracted>)]) -
     Ok(account.batch_outcome(Content::Attachments))
 }
 
-fn text_bytes(texts: &[(Vec<u32>, String)]) -> usize {
+pub(crate) fn text_bytes(texts: &[(Vec<u32>, String)]) -> usize {
     texts.iter().map(|(_, text)| text.len()).sum()
 }
 

@@ -4,14 +4,20 @@ use std::{io, ops::Range, sync::Arc};
 
 use futures::future::BoxFuture;
 use mailrook_kv::{KvError, ReadView};
-use mailrook_mailbox::{BodyChunk, load_body_range, stored_messages};
+use mailrook_mailbox::{BodyChunk, LoadedChunk, load_body_range, stored_messages};
 use mailrook_store_api::{
-    ATTACHMENT_LEN_MIN, ParsedMessageDetail, budget::MemoryPool, decode_body_range,
+    ATTACHMENT_LEN_MIN, AttachmentTexts, ParsedMessageDetail, budget::MemoryPool, decode_body_range,
 };
-use mailrook_types::{AccountId, BlobHash, BodyPart, ShardId};
+use mailrook_types::{AccountId, BlobHash, BodyPart, MessageId, NodeId, ShardId};
 
 /// Kind of the errors of a replica, as opposed to those of the index.
 pub(crate) const REPLICA_ERROR: io::ErrorKind = io::ErrorKind::NotConnected;
+
+/// Kind of the error of a local read that needs a cold part.
+pub(crate) const COLD_PART: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
+
+/// Bytes of a body that are read from the cold tier at once.
+const DOWNLOAD_BYTES: u32 = 2 << 20;
 
 /// Services that the index needs from its node.
 pub trait IndexHost: Send + Sync + 'static {
@@ -35,9 +41,27 @@ pub trait IndexHost: Send + Sync + 'static {
 
     /// Returns the text of a document, which is empty for a bad one. Errors are temporary.
     fn extract<'a>(&'a self, document: &'a [u8]) -> BoxFuture<'a, io::Result<String>>;
+
+    /// ID of this node.
+    fn node_id(&self) -> NodeId;
+
+    /// Nodes with a full replica of the shard; none if they are unknown.
+    fn voters(&self, shard: ShardId) -> Vec<NodeId>;
+
+    /// Requests [extracted text](mailrook_store_api::WordReply::Extracted) from another node.
+    /// Returns `None` if that node does not extract, and an empty list if it is unreachable.
+    fn extracted_texts(
+        &self,
+        node: NodeId,
+        account: (ShardId, AccountId),
+        messages: Vec<(MessageId, BlobHash)>,
+    ) -> BoxFuture<'_, Option<Vec<Option<AttachmentTexts>>>>;
+
+    /// Reads the cold parts of these chunks into them. Errors are temporary.
+    fn download<'a>(&'a self, chunks: Vec<&'a mut LoadedChunk>) -> BoxFuture<'a, io::Result<()>>;
 }
 
-/// Local replica of a shard. Its methods block.
+/// Local replica of a shard. Its methods block, unless they are `async`.
 #[derive(Clone)]
 pub(crate) struct Replica {
     pub(crate) host: Arc<dyn IndexHost>,
@@ -83,8 +107,10 @@ impl Replica {
                 let at = range.start + bytes.len() as u32;
                 if !window.contains(&at) {
                     window = read_window(at, &ranges[index..]);
-                    let chunks = self.read(|view| load_body_range(view, &hash, &window))?;
-                    let chunks = chunks.ok_or_else(|| replica_error("the body does not exist"))?;
+                    let chunks = self.load(hash, &window)?;
+                    if chunks.iter().any(|chunk| !chunk.cold.is_empty()) {
+                        return Err(io::Error::new(COLD_PART, "a part is in the cold tier"));
+                    }
                     decoded = decode_body_range(chunks, window.clone()).map_err(replica_error)?;
                 }
                 let rest = decoded.get((at - window.start) as usize..).unwrap_or_default();
@@ -97,6 +123,25 @@ impl Replica {
             all.push(bytes);
         }
         Ok(all)
+    }
+
+    /// Reads a range of a body, including its cold parts.
+    pub(crate) async fn download(&self, hash: BlobHash, range: Range<u32>) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(range.len());
+        for start in range.clone().step_by(DOWNLOAD_BYTES as usize) {
+            let (replica, end) =
+                (self.clone(), range.end.min(start.saturating_add(DOWNLOAD_BYTES)));
+            let mut chunks = blocking(move || replica.load(hash, &(start..end))).await?;
+            self.host.download(chunks.iter_mut().collect()).await?;
+            let decode = move || decode_body_range(chunks, start..end).map_err(replica_error);
+            bytes.extend(blocking(decode).await?);
+        }
+        Ok(bytes)
+    }
+
+    fn load(&self, hash: BlobHash, range: &Range<u32>) -> io::Result<Vec<LoadedChunk>> {
+        let chunks = self.read(|view| load_body_range(view, &hash, range))?;
+        chunks.ok_or_else(|| replica_error("the body does not exist"))
     }
 }
 

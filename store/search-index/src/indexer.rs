@@ -20,8 +20,8 @@ const WRITER_BYTES: u64 = 12 << 20;
 
 /// Ratio of pause to work on a busy node, and the ratio for a searched account or an overdue job.
 const PAUSE_PER_WORK: u32 = 50;
-const URGENT_PAUSE_PER_WORK: u32 = 4;
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const URGENT_PAUSE_PER_WORK: u32 = 4;
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Age at which a backlog is overdue. A node that is never idle must complete its index too.
 const OVERDUE_AGE: Duration = Duration::from_secs(3_600);

@@ -11,6 +11,7 @@ mod account_index;
 mod batch;
 mod block_filter;
 mod checkpoint;
+mod deferred;
 mod erasure;
 mod extraction;
 #[doc(hidden)]

@@ -9,13 +9,14 @@ use mailrook_store_api::{
     AttachmentTexts, KeywordMatches, LocalWordIndex, MessageSet, WordMatches, WordReply,
     WordRequest,
 };
-use mailrook_types::{AccountId, MessageId, ShardId};
+use mailrook_types::{AccountId, BlobHash, MessageId, ShardId};
 use roaring::RoaringTreemap;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
     Content, WordIndex,
     account_index::{AccountIndex, Comparison},
+    extraction::{BATCH_MESSAGES_MAX, MESSAGE_TEXT_BYTES_MAX, text_bytes},
     host::blocking,
     indexer::Step,
     word_index::AccountKey,
@@ -52,6 +53,11 @@ impl LocalWordIndex for WordIndex {
                 WordRequest::Texts(message) => {
                     self.read_texts(key, message).await.map(WordReply::Texts)
                 }
+                WordRequest::Extracted(_) if !self.0.host.extracts() => None,
+                WordRequest::Extracted(messages) => {
+                    let texts = self.read_extracted(key, messages).await;
+                    Some(WordReply::Extracted(texts.unwrap_or_default()))
+                }
             }
         })
     }
@@ -71,6 +77,34 @@ impl WordIndex {
         }
         self.catch_up(key).await;
         self.with_account(key, move |index| texts(index, message.0)).await.ok().flatten()
+    }
+
+    /// Reads the text of as many messages as fit a reply.
+    async fn read_extracted(
+        &self,
+        key: AccountKey,
+        messages: Vec<(MessageId, BlobHash)>,
+    ) -> io::Result<Vec<Option<AttachmentTexts>>> {
+        let replica = self.replica(key.0);
+        let read = self.with_account(key, move |index| {
+            let segments = &index.segments[Content::Attachments as usize];
+            let (mut all, mut bytes) = (Vec::new(), 0);
+            for &(MessageId(id), hash) in messages.iter().take(BATCH_MESSAGES_MAX) {
+                let mut texts = None;
+                if let Some(segment) = segments.iter().find(|one| one.live.contains(id))
+                    && let Ok(Some((own_hash, ..))) = replica.message(key.1, id)
+                    && own_hash == hash
+                {
+                    bytes += text_bytes(texts.insert(segment.texts(id)?).as_slice());
+                }
+                if bytes > MESSAGE_TEXT_BYTES_MAX {
+                    break;
+                }
+                all.push(texts);
+            }
+            Ok(all)
+        });
+        read.await
     }
 
     async fn wait_for_message(
@@ -137,7 +171,8 @@ fn find(
         indexed: message_set(&index.covered(Content::Words)),
         unextracted: message_set(&index.missing(Content::Attachments)),
         extracts: index.is_wanted(Content::Attachments),
-        backlog: index.backlog().saturating_add(lag),
+        // With the deferred messages, so that a search prefers a replica that has their text.
+        backlog: (index.backlog() + index.deferred.len()).saturating_add(lag),
         keywords: matches,
     })
 }

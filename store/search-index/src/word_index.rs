@@ -20,6 +20,7 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
     account_index::{AccountIndex, Comparison, numbered_entries, remove_dir},
+    deferred::DeferredMessages,
     erasure::ErasureCursor,
     extraction::ExtractionState,
     host::{IndexHost, Replica, blocking},
@@ -72,6 +73,7 @@ pub(crate) struct Shared {
     pub(crate) searched: Mutex<BTreeMap<AccountKey, Instant>>,
     pub(crate) writers: Arc<Semaphore>,
     pub(crate) extraction: ExtractionState,
+    pub(crate) deferred: DeferredMessages,
     pub(crate) erasures: Mutex<BTreeMap<ShardId, ErasureCursor>>,
     pub(crate) indexed_messages: AtomicU64,
 }
@@ -113,6 +115,7 @@ impl WordIndex {
             searched: Mutex::default(),
             writers: Arc::new(Semaphore::new(WRITERS_MAX)),
             extraction: ExtractionState::new(MemoryShare::WordIndex.bytes() / 4),
+            deferred: DeferredMessages::default(),
             erasures: Mutex::default(),
             indexed_messages: AtomicU64::new(0),
         }))
@@ -188,10 +191,10 @@ impl WordIndex {
             let (since, cause) = failures.lock().values().min().cloned()?;
             (since.elapsed() >= FAILURE_GRACE).then_some(cause)
         });
-        let unchecked = self.0.changed.lock().len();
+        let waiting = self.0.changed.lock().len() + self.0.deferred.queue.backlog();
         let sizes = self.0.sizes.lock();
         IndexStatus {
-            backlog: unchecked + self.0.queues.iter().map(WorkQueue::backlog).sum::<usize>(),
+            backlog: waiting + self.0.queues.iter().map(WorkQueue::backlog).sum::<usize>(),
             bytes: std::array::from_fn(|at| sizes.values().map(|bytes| bytes[at]).sum()),
             indexed_messages: self.0.indexed_messages.load(Ordering::Relaxed),
             failure,
@@ -246,6 +249,7 @@ impl WordIndex {
             let epoch = self.0.epochs.lock().get(&key.0).copied();
             let shared = self.take_account(key, epoch);
             let mut account = shared.lock();
+            account.deferred = self.0.deferred.ids(key);
             match account.refresh().and_then(|()| run(&mut account)) {
                 Ok(value) => {
                     let weight = self.record_state(key, &account);

@@ -17,7 +17,7 @@ use mailrook_kv::{decode, encode};
 use mailrook_search_text::Keyword;
 use mailrook_store_api::{AttachmentTexts, LocalWordIndex, WordMatches, WordReply, WordRequest};
 use mailrook_transport::LinkState;
-use mailrook_types::{AccountId, Feature, MessageId, NodeId, ShardId};
+use mailrook_types::{AccountId, BlobHash, Feature, MessageId, NodeId, ShardId};
 use tokio::time::timeout;
 
 use crate::{
@@ -118,6 +118,31 @@ impl StoreClient {
         None
     }
 
+    /// Sends a [`WordRequest::Extracted`] to another node. Returns `None` if that node does not
+    /// extract, and an empty list if it is unreachable.
+    pub async fn extracted_texts(
+        &self,
+        node: NodeId,
+        (shard, account): (ShardId, AccountId),
+        messages: Vec<(MessageId, BlobHash)>,
+    ) -> Option<Vec<Option<AttachmentTexts>>> {
+        let groups = &self.inner.groups;
+        if groups.routes.connectivity.network.link_state(node) == LinkState::Silent {
+            return Some(Vec::new());
+        }
+        let body = encode(&(account, WordRequest::Extracted(messages)));
+        let request = wire::encode_request(shard, StoreRequestKind::WordLookup, &body);
+        let call = async {
+            groups.defer_without(Feature::ColdTier).await.ok()?;
+            decode::<Option<WordReply>>(&groups.call(node, request).await.ok()?).ok()
+        };
+        match timeout(CATCH_UP_TIMEOUT, call).await {
+            Ok(Some(None)) => None,
+            Ok(Some(Some(WordReply::Extracted(texts)))) => Some(texts),
+            _ => Some(Vec::new()),
+        }
+    }
+
     /// Lists the nodes to try: this one, the leader, and the other connected ones.
     fn index_nodes(&self, shard: ShardId) -> Vec<NodeId> {
         let groups = &self.inner.groups;
@@ -192,5 +217,8 @@ mod tests {
         assert_eq!(encode(&Some(texts)), [1, 1, 1, 1, 2, 1, b'a']);
         let nothing = WordReply::Matches(WordMatches::default());
         assert_eq!(encode(&Some(nothing)), [1, 0, 0, 0, 0, 0, 0]);
+        let request = WordRequest::Extracted(vec![(MessageId(9), BlobHash([7; 32]))]);
+        assert_eq!(encode(&request), [&[2_u8, 1, 9][..], &[7; 32]].concat());
+        assert_eq!(encode(&WordReply::Extracted(vec![None, Some(Vec::new())])), [2, 2, 0, 1, 0]);
     }
 }

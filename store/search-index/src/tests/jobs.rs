@@ -18,7 +18,9 @@ use crate::{
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn start_jobs(rig: &Rig) {
+pub(super) fn start_jobs(rig: &Rig) {
+    let index = rig.index.clone();
+    tokio::spawn(async move { index.run_deferred().await });
     for content in Content::ALL {
         let index = rig.index.clone();
         tokio::spawn(async move { index.run(content).await });

@@ -1,7 +1,9 @@
 //! Node with one account, whose documents are the text after `DOC `.
 
 use std::{
+    collections::BTreeMap,
     io,
+    ops::ControlFlow,
     path::PathBuf,
     sync::{
         Arc,
@@ -15,16 +17,18 @@ use mailrook_kv::{
     WriteOverlay,
 };
 use mailrook_mailbox::{
-    AccountAdminOperation, AccountCommand, AccountOperation, AppendBatch, BodySource, MailboxRef,
-    NewMessage, QuotaLimit, ShardCommand, ShardReply, ShardStateMachine, chunk_part_keys,
-    stored_messages,
+    AccountAdminOperation, AccountCommand, AccountOperation, AppendBatch, BodySource, ColdCommand,
+    LoadedChunk, MailboxRef, NewMessage, PackId, PackedPart, PartKey, QuotaLimit, ShardCommand,
+    ShardReply, ShardStateMachine, chunk_part_keys, cold, stored_messages,
 };
 use mailrook_search_text::{Fields, Keyword};
 use mailrook_store_api::{
-    LocalWordIndex, PreparedMessage, WordMatches, WordReply, WordRequest, budget::MemoryPool,
+    AttachmentTexts, LocalWordIndex, PreparedMessage, WordMatches, WordReply, WordRequest,
+    budget::MemoryPool,
 };
 use mailrook_types::{
-    AccountId, Flags, MailboxId, MessageId, OperationId, ShardId, StoreClientId, Timestamp,
+    AccountId, BlobHash, Flags, MailboxId, MessageId, NodeId, OperationId, ShardId, StoreClientId,
+    Timestamp,
 };
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -48,6 +52,14 @@ pub(super) struct TestHost {
     pub(super) skips_documents: AtomicBool,
     pub(super) visits: AtomicU64,
     pub(super) activity: AtomicU64,
+    pub(super) node: AtomicU64,
+    /// Indexes of the other replicas; `None` for an unreachable one.
+    pub(super) peers: Mutex<BTreeMap<NodeId, Option<WordIndex>>>,
+    /// Cold parts by their digests.
+    tier: Mutex<BTreeMap<[u8; 32], Vec<u8>>>,
+    /// True if downloads fail, after a quarter of an hour.
+    pub(super) is_tier_hung: AtomicBool,
+    pub(super) downloads: AtomicU64,
 }
 
 impl IndexHost for TestHost {
@@ -90,6 +102,48 @@ impl IndexHost for TestHost {
                 true => Err(io::Error::other("no child")),
                 false => Ok(String::from_utf8_lossy(&document[4..]).into_owned()),
             }
+        })
+    }
+
+    fn node_id(&self) -> NodeId {
+        NodeId(self.node.load(Relaxed))
+    }
+
+    fn voters(&self, _: ShardId) -> Vec<NodeId> {
+        self.peers.lock().keys().copied().chain([self.node_id()]).collect()
+    }
+
+    fn extracted_texts(
+        &self,
+        node: NodeId,
+        (shard, account): (ShardId, AccountId),
+        messages: Vec<(MessageId, BlobHash)>,
+    ) -> BoxFuture<'_, Option<Vec<Option<AttachmentTexts>>>> {
+        let peer = self.peers.lock()[&node].clone();
+        Box::pin(async move {
+            let Some(peer) = peer else {
+                return Some(Vec::new());
+            };
+            match peer.answer(shard, account, WordRequest::Extracted(messages)).await? {
+                WordReply::Extracted(texts) => Some(texts),
+                other => panic!("no texts: {other:?}"),
+            }
+        })
+    }
+
+    fn download<'a>(&'a self, chunks: Vec<&'a mut LoadedChunk>) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            self.downloads.fetch_add(1, Relaxed);
+            if self.is_tier_hung.load(Relaxed) {
+                tokio::time::sleep(std::time::Duration::from_secs(900)).await;
+                return Err(io::Error::other("no response"));
+            }
+            for chunk in chunks {
+                for (at, part) in std::mem::take(&mut chunk.cold) {
+                    chunk.parts.as_mut().unwrap()[at].clone_from(&self.tier.lock()[&part.digest]);
+                }
+            }
+            Ok(())
         })
     }
 }
@@ -169,13 +223,40 @@ impl Rig {
             lowest_unanswered: self.operations,
         };
         let command = ShardCommand::Account(AccountCommand { account: ACCOUNT, op, operation });
+        let reply = self.apply(&command);
+        assert!(matches!(reply, ShardReply::Account(Ok(_))), "{reply:?}");
+        self.index.note_change(self.key().0, ACCOUNT);
+    }
+
+    /// Moves all parts to the cold tier.
+    pub(super) fn move_to_tier(&self) {
+        let (snapshot, mut parts) = (self.snapshot(), Vec::new());
+        let visited = cold::visit_parts(&snapshot, &[], &mut |part| {
+            let value = snapshot.get(KeySpace::Body, &part.key()).unwrap().unwrap();
+            self.host.tier.lock().insert(part.digest, value);
+            parts.push(PackedPart {
+                digest: part.digest,
+                written_ms: part.written_ms.unwrap(),
+                from: None,
+                offset: 0,
+                key: PartKey([0; 32]),
+            });
+            ControlFlow::Continue(())
+        });
+        visited.unwrap();
+        assert!(!parts.is_empty());
+        let pack = PackId { cluster: 1, shard: self.key().0, number: 1 };
+        self.apply(&ShardCommand::Cold(ColdCommand::Begin(pack)));
+        self.apply(&ShardCommand::Cold(ColdCommand::Commit { pack, len: 1, parts }));
+    }
+
+    fn apply(&self, command: &ShardCommand) -> ShardReply {
         let snapshot = self.snapshot();
         let mut view = WriteOverlay::new(&snapshot as &dyn ReadView);
         let applied = ShardStateMachine.apply(&mut view, 1_700_000_000_000, &command.encode());
         let reply = ShardReply::decode(&applied.unwrap().reply).unwrap();
-        assert!(matches!(reply, ShardReply::Account(Ok(_))), "{reply:?}");
         self.host.store.lock().write(view.into_batch()).unwrap();
-        self.index.note_change(self.key().0, ACCOUNT);
+        reply
     }
 
     pub(super) fn append(&mut self, raw: &str) -> MessageId {
