@@ -3,15 +3,20 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
+    time::Duration,
 };
 
 use mailrook_store_api::{BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError};
 use mailrook_types::{AccountId, BlobHash, MailboxId, TrainingLabel, Uid, UidSet};
+use tokio::time::timeout;
 
 use crate::{MessageTokens, TrainingVerdict, VerdictSource};
 
 /// Messages per read of details.
 const DETAILS_PAGE: u32 = 100;
+
+/// Time that a read gets before and after the store has shown that it responds.
+const READ_TIME: Duration = Duration::from_secs(2);
 
 /// Place of a message in its account. EMAILIDs would survive a move, but a lookup by EMAILID makes
 /// the store index the whole account.
@@ -47,21 +52,35 @@ impl StoredMessage {
         has_field(&self.prefix, "x-spam-flag:", "yes")
     }
 
-    /// Reads the content and its tokens. Returns `None` if the message is damaged or gone, which
-    /// must not keep others from being trained.
+    /// Reads the content and its tokens. Returns `None` if the message is damaged or gone, or
+    /// needs a cold tier that fails, which must not keep others from being trained.
     pub(crate) async fn read(
         &self,
         store: &dyn Mailstore,
         account: AccountId,
     ) -> Result<Option<(Arc<[u8]>, MessageTokens)>, StoreError> {
-        match store.read_body(account, self.body, 0, self.read_size).await {
+        let mut read = store.read_body(account, self.body, 0, self.read_size);
+        let mut result = timeout(READ_TIME, &mut read).await;
+        if result.is_err() {
+            // The header is never cold, so this waits for the store alone.
+            result = match store.read_body(account, self.body, 0, 1).await {
+                Ok(_) => timeout(READ_TIME, read).await,
+                failed => Ok(failed),
+            };
+        }
+        let Ok(result) = result else {
+            return Ok(None);
+        };
+        match result {
             Ok(body) if body.is_empty() => Ok(None),
             Ok(body) => {
                 let content = Arc::<[u8]>::from(&body[..]);
                 let tokens = tokenize(Arc::clone(&content)).await?;
                 Ok(Some((content, tokens)))
             }
-            Err(error @ StoreError::Unavailable(_)) => Err(error),
+            Err(StoreError::Unavailable(cause)) if cause != StoreError::COLD_TIER => {
+                Err(StoreError::Unavailable(cause))
+            }
             Err(error) => {
                 tracing::debug!(%error, %account, "skipping an unreadable message in training");
                 Ok(None)

@@ -94,6 +94,7 @@ struct State {
     mail_queries: AtomicU64,
     body_reads: AtomicU64,
     body_bytes_read: AtomicU64,
+    tier_outage: Mutex<(Range<u32>, Duration)>,
     watches: Mutex<HashMap<AccountId, watch::Sender<Option<ModSeq>>>>,
 }
 
@@ -122,6 +123,7 @@ impl MemoryCluster {
             mail_queries: AtomicU64::new(0),
             body_reads: AtomicU64::new(0),
             body_bytes_read: AtomicU64::new(0),
+            tier_outage: Mutex::default(),
             watches: Mutex::default(),
         });
         let cluster = MemoryCluster(state, Process::new(StoreClientId(1), SearchIndex::default()));
@@ -168,6 +170,12 @@ impl MemoryCluster {
     /// Total length of the ranges that were read from bodies.
     pub fn body_bytes_read(&self) -> u64 {
         self.0.body_bytes_read.load(Ordering::Relaxed)
+    }
+
+    /// Makes reads that overlap this range of any body fail after `delay`, as if it were cold and the
+    /// tier down.
+    pub fn set_tier_outage(&self, range: Range<u32>, delay: Duration) {
+        *self.0.tier_outage.lock() = (range, delay);
     }
 
     /// Sets whether the cluster is reachable. While it is not, every call from this process fails
@@ -708,6 +716,11 @@ impl Mailstore for MemoryCluster {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         self.0.body_reads.fetch_add(1, Ordering::Relaxed);
+        let (cold, delay) = self.0.tier_outage.lock().clone();
+        if start.max(cold.start) < end.min(cold.end) {
+            let error = StoreError::Unavailable(StoreError::COLD_TIER.to_owned());
+            return tokio::time::sleep(delay).map(|()| Err(error)).boxed();
+        }
         async move { self.body_now(hash, start, end) }.boxed()
     }
 

@@ -402,3 +402,18 @@ async fn expunge_waits_for_a_report_whose_message_has_moved_on() {
     rig.trainer.before_expunge(rig.account, Some(deleted.0)).await;
     assert_eq!(*rig.sink.heard.lock(), [(USER, None, JUNK)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn training_skips_a_message_that_needs_a_failed_or_hung_tier() {
+    for delay in [Duration::ZERO, HOUR] {
+        let rig = Rig::new(None).await;
+        let old = rig.add("INBOX", &format!("Subject: {}", "old ".repeat(100)), 1).await;
+        let new = rig.add("INBOX", "Subject: new", 1).await;
+        rig.cluster.set_tier_outage(200..300, delay);
+        let started = tokio::time::Instant::now();
+        rig.move_to(&(old.0, old.1.union(&new.1)), "Junk").await;
+        rig.trainer.flush().await;
+        assert_eq!(*rig.sink.heard.lock(), [(USER, None, JUNK)]);
+        assert!(started.elapsed() < HOUR);
+    }
+}

@@ -67,6 +67,10 @@ const FLAGS_PAGE: u32 = 16_384;
 /// does not stay that long.
 const PAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
+/// Duration of a failed read from the cold tier that ends the command, because each further old
+/// message would take as long.
+const TIER_HANG_TIME: Duration = Duration::from_secs(5);
+
 /// Executes a client's command, and reads ahead for those that follow it.
 pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> CommandResult {
     let allowed = match &session.selected {
@@ -661,6 +665,7 @@ impl<'s> Fetcher<'s> {
         if let Some(entry) = entry {
             self.send_new_keywords(&entry.flags);
         }
+        let (start, begun) = (Some(self.out.len()), self.plan.needs_bytes.then(Instant::now));
         let mut writer = ImapResponseWriter::new(&mut self.out, self.utf8);
         let mut fetch = writer.fetch_by_number_or_uid(sequence, uid, self.plan.uid_only);
         self.plan.print_implied_items(uid, entry, &mut fetch);
@@ -690,9 +695,16 @@ impl<'s> Fetcher<'s> {
             owner: self.selected.other_owner(),
             stream: self.stream,
             problem: &mut self.problem,
+            start,
         };
         for item in &self.plan.fetch.items {
-            printer.print(item).await?;
+            if let Err(failure) = printer.print(item).await {
+                let is_prompt = begun.is_some_and(|begun| begun.elapsed() < TIER_HANG_TIME);
+                return match is_prompt && item::is_tier_failure(&failure) {
+                    true => item::record_problem(printer.problem, failure),
+                    false => Err(failure),
+                };
+            }
         }
         printer.fetch.finish();
         Ok(())

@@ -56,7 +56,8 @@ impl Pop3Session {
         lines: Option<u32>,
     ) -> Result<(), SessionEnd> {
         let is_top = lines.is_some();
-        let (size, detail, first) = match self.open_message(Retrieval { number, is_top }).await {
+        let opened = self.open_message(Retrieval { number, is_top }, lines).await;
+        let (size, detail, first) = match opened {
             Ok(found) => found,
             Err(refused) => {
                 self.refuse(&refused);
@@ -91,6 +92,7 @@ impl Pop3Session {
     async fn open_message(
         &mut self,
         command: Retrieval,
+        lines: Option<u32>,
     ) -> Result<(u32, MessageDetail, Bytes), ErrorReply> {
         let Some(open) = self.transaction.as_deref_mut() else {
             return Err(ErrorReply::new("log in first"));
@@ -112,10 +114,18 @@ impl Pop3Session {
             Pop3ResponseCode::SysPerm,
             "the message was removed by another client",
         ))?;
-        let first = self
-            .read(&detail, 0..command.first_read_len(&detail))
-            .await
-            .map_err(|error| ErrorReply::from_store_error(&error))?;
+        let mut first =
+            self.read(&detail, 0..command.first_read_len(&detail)).await.map_err(refused)?;
+        // The lines of TOP may reach into an attachment, which may be unavailable.
+        let chunk_len = detail.body_size.min(STEP);
+        if let Some(lines) = lines.filter(|_| first.len() < chunk_len as usize) {
+            let text = first.get(header_end(&detail) as usize..).unwrap_or_default();
+            if memchr::memchr_iter(b'\n', text).count() < lines as usize {
+                let rest =
+                    self.read(&detail, first.len() as u32..chunk_len).await.map_err(refused)?;
+                first = [&first[..], &rest[..]].concat().into();
+            }
+        }
         Ok((message.size, detail, first))
     }
 

@@ -350,6 +350,7 @@ async fn fetch_of_a_section_reads_no_other_attachment() {
         ("BODY.PEEK[2.MIME] BODY.PEEK[3.MIME]", "X-Name: large"),
         ("BODY.PEEK[4] BODY.PEEK[1]", "last text"),
         ("BODY.PEEK[TEXT]<0.20>", "first text"),
+        ("BINARY.SIZE[2] BINARY.SIZE[3]", "BINARY.SIZE[3] 240000"),
     ] {
         let before = rig.twin.body_bytes_read();
         imap.send(format!("a1 FETCH 1 ({items})\r\n").as_bytes()).await;
@@ -374,4 +375,28 @@ async fn top_reads_attachments_only_if_it_sends_them() {
         assert!(lines[1..lines.len() - 1] == expected[..], "{count} lines");
         assert!(rig.twin.body_bytes_read() - before <= bytes_max, "{count} lines");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tier_outage_fails_only_the_messages_that_need_an_attachment() {
+    let rig = Rig::new().await;
+    rig.add_raw([with_attachments(), "Subject: new\r\n\r\nnew text\r\n".to_owned()]).await;
+    let (mut imap, mut pop) = (rig.selected().await, pop3::logged_in(&rig).await);
+    // A hung tier ends the command at the first old message.
+    for (delay, expected) in [(0, &["* 2 FETCH"][..]), (6, &[][..])] {
+        rig.twin.set_tier_outage(1_000..20_000, Duration::from_secs(delay));
+        for items in ["UID BODY.PEEK[]", "BODY.PEEK[1] BINARY.PEEK[2]"] {
+            imap.send(format!("a1 FETCH 1:2 ({items})\r\n").as_bytes()).await;
+            let lines = imap.lines_until("a1 ").await;
+            let responses = lines.iter().filter(|line| line.contains(" FETCH ("));
+            assert_eq!(Vec::from_iter(responses.map(|line| &line[..9])), expected, "{items}");
+            assert!(lines.last().unwrap().starts_with("a1 NO [UNAVAILABLE]"), "{lines:?}");
+        }
+    }
+    rig.twin.set_tier_outage(1_000..20_000, Duration::ZERO);
+    for command in ["RETR 1\r\n", "TOP 1 50\r\n"] {
+        pop.send(command.as_bytes()).await;
+        assert!(pop.line().await.unwrap().starts_with("-ERR [SYS/TEMP]"), "{command}");
+    }
+    assert!(retrieve(&mut pop, 2).await.unwrap().contains("new text"));
 }

@@ -8,8 +8,9 @@ use std::ops::Range;
 use mailrook_mime::body_range;
 use mailrook_types::{BodyPart, PartContent};
 
-/// Maximum gap between two ranges that are merged into one read, which is cheaper than two.
-const GAP_MAX: u32 = 16 << 10;
+/// Maximum gap between two ranges that are merged into one read, which is cheaper than two. An
+/// attachment of 4 KiB may be in the cold tier.
+const GAP_MAX: u32 = (4 << 10) - 1;
 
 /// Range of a message that is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,6 +181,13 @@ mod tests {
             assert_eq!(matcher.matches_body(&read, &fitted), in_body, "{needle}");
             assert_eq!(matcher.matches_text(&read, &fitted), in_text, "{needle}");
         }
+    }
+
+    #[test]
+    fn smallest_cold_attachment_is_not_read() {
+        let raw = message(4_098);
+        let (read, _) = gathered(&raw, &parse_message(&raw).structure, raw.len() as u32);
+        assert!(read.len() < 2_000, "{}", read.len());
     }
 
     #[test]

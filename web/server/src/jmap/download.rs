@@ -6,6 +6,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, header},
     response::{IntoResponse, Response},
 };
+use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_jmap::Id;
 use mailrook_types::AccountId;
 use serde::Deserialize;
@@ -38,6 +39,10 @@ pub(super) async fn download(
     };
     let found = found.map_err(|error| Problem::unavailable(&error))?;
     let content = found.ok_or_else(unknown)?;
+    // Read before the status is sent. A message's first piece has only the fields added at delivery.
+    let mut pieces = content.pieces.fuse();
+    let head = pieces.by_ref().take(2).try_collect::<Vec<_>>().await;
+    let head = head.map_err(|error| Problem::unavailable(&error))?;
 
     let media_type = safe_media_type(query.accept.as_deref().unwrap_or_default());
     let mut headers = HeaderMap::new();
@@ -59,7 +64,7 @@ pub(super) async fn download(
     if let Some(size) = content.size {
         headers.insert(header::CONTENT_LENGTH, size.into());
     }
-    Ok((headers, Body::from_stream(content.pieces)).into_response())
+    Ok((headers, Body::from_stream(stream::iter(head).map(Ok).chain(pieces))).into_response())
 }
 
 /// `Content-Disposition` value that makes a browser save the file under this name (RFC 6266). The

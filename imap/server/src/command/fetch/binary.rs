@@ -75,6 +75,10 @@ pub(super) async fn print_size(
     printer: &mut ItemPrinter<'_>,
     part: &[NonZeroU32],
 ) -> Result<(), CommandError> {
+    if let Some(size) = printer.message.stored_size(part) {
+        printer.fetch.binary_size(part, size);
+        return Ok(());
+    }
     let size = match measure(&mut printer.message, part, None).await {
         Ok(measure) => measure.unwrap_or_default().size,
         Err(failure) => {

@@ -113,7 +113,7 @@ impl<'s> FetchedMessage<'s> {
             return;
         }
         let needed = self.item_ranges(items);
-        if needed.is_empty() || needed.contains(&(0..self.body.size)) {
+        if needed.contains(&(0..self.body.size)) {
             return;
         }
         // An error recurs if an item needs the structure.
@@ -189,6 +189,7 @@ impl<'s> FetchedMessage<'s> {
                 let span = self.section(section)?;
                 span.map(|span| partial.map_or(span, |partial| span.cut(partial)))
             }
+            FetchItem::BinarySize { part } if self.stored_size(part).is_some() => None,
             FetchItem::Binary { part, .. } | FetchItem::BinarySize { part } => {
                 match part.is_empty() {
                     true => Some(self.whole()),
@@ -276,6 +277,13 @@ impl<'s> FetchedMessage<'s> {
     pub(super) fn part(&self, part: &[NonZeroU32]) -> Result<Option<PartRef<'_>>, CommandError> {
         let path: Vec<u32> = part.iter().map(|number| number.get()).collect();
         Ok(mailrook_mime::find_part(&self.detail()?.structure, &path))
+    }
+
+    /// Decoded size of a base64 part, if the details have it.
+    pub(super) fn stored_size(&self, part: &[NonZeroU32]) -> Option<u64> {
+        let start = self.part(part).ok()?.filter(|_| !part.is_empty())?.body().start;
+        let mut sizes = DetailSummary::of(self.stored_detail).part_sizes();
+        sizes.find(|(at, _)| *at as usize == start).map(|(_, size)| size)
     }
 
     /// Converts a range from the stored structure to a message range.

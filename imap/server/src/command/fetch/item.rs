@@ -64,6 +64,8 @@ pub(super) struct ItemPrinter<'p> {
     pub(super) stream: &'p mut BufferedStream,
     /// Error response to send instead of OK when the command completes.
     pub(super) problem: &'p mut Option<TaggedResponse>,
+    /// Offset of the response in the output buffer, until some of it is sent.
+    pub(super) start: Option<usize>,
 }
 
 /// Name of a section in the response.
@@ -205,6 +207,7 @@ impl ItemPrinter<'_> {
             out.extend_from_slice(bytes);
             return Ok(());
         }
+        self.start = None;
         Ok(self.stream.send_both(out, bytes).await?)
     }
 
@@ -237,8 +240,13 @@ impl ItemPrinter<'_> {
     }
 
     /// Records the first error for the tagged response, and lets the current FETCH response
-    /// complete.
+    /// complete. If the cold tier has failed, withdraws an unsent response and returns the error: a
+    /// client might cache `NIL`.
     pub(super) fn record_problem(&mut self, failure: CommandError) -> Result<(), CommandError> {
+        if let Some(start) = self.start.filter(|_| is_tier_failure(&failure)) {
+            self.fetch.buffer().truncate(start);
+            return Err(failure);
+        }
         record_problem(self.problem, failure)
     }
 }
@@ -265,6 +273,10 @@ pub(super) fn record_problem(
     };
     problem.get_or_insert(reply);
     Ok(())
+}
+
+pub(super) fn is_tier_failure(failure: &CommandError) -> bool {
+    matches!(failure, CommandError::Store(StoreError::Unavailable(cause)) if cause == StoreError::COLD_TIER)
 }
 
 /// Selects the bytes of a partial range.

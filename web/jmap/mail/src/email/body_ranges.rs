@@ -5,8 +5,9 @@
 
 use std::ops::Range;
 
-/// Ranges separated by at most this gap are merged, because one read is cheaper than two.
-const GAP_MAX: u32 = 16 << 10;
+/// Ranges separated by at most this gap are merged, because one read is cheaper than two. A larger
+/// gap may hold a cold attachment.
+const GAP_MAX: u32 = mailrook_store_api::ATTACHMENT_LEN_MIN as u32 - 1;
 
 /// Byte ranges of a message body that have to be read.
 #[derive(Clone, Debug, Default)]
@@ -95,6 +96,8 @@ mod tests {
         let far = [(0, 10), (100_000, 100_010)];
         assert_eq!(merge(&far, 100_005), [(0, 10), (100_000, 100_005)]);
         assert_eq!(merge(&[(2000, 3000)], 1000), []);
+        let around_attachment = [(0, 10), (4106, 4200)];
+        assert_eq!(merge(&around_attachment, 4200), [(0, 10), (4106, 4200)]);
     }
 
     #[test]
