@@ -86,9 +86,9 @@ impl Storage for MortalStorage {
         self.storage.remove(name)
     }
 
-    fn prepare(&self) -> Result<(), BackupError> {
+    fn prepare(&self, folders: &[&str]) -> Result<(), BackupError> {
         self.change()?;
-        self.storage.prepare()
+        self.storage.prepare(folders)
     }
 
     fn remove_unfinished(&self) -> Result<(), BackupError> {

@@ -18,6 +18,7 @@ extern crate self as mailrook_backup;
 mod age;
 mod archive;
 mod catalog;
+mod cold_store;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
@@ -69,6 +70,7 @@ mod writer;
 pub use age::{Identity, KeyError, Recipient};
 pub use archive::ArchivedEntry;
 pub use catalog::BackupCatalog;
+pub use cold_store::ColdStore;
 pub use divergence::{Claim, Generation, SkipCounts};
 pub use error::BackupError;
 pub use group_writer::GroupWriter;

@@ -18,7 +18,7 @@ use crate::{
     pack::{PackId, PackIndex},
     parallel, signed,
     snapshot::{PackUses, SnapshotFile},
-    storage::Storage,
+    storage::{FOLDERS, Storage},
 };
 
 /// Number of indexes read concurrently. Indexes are small, so S3 request latency dominates.
@@ -91,7 +91,7 @@ impl Repository {
         format: Format,
         text: String,
     ) -> Result<Repository, BackupError> {
-        let (prepared, snapshots) = (storage.prepare(), storage.list("snapshots", ""));
+        let (prepared, snapshots) = (storage.prepare(&FOLDERS), storage.list("snapshots", ""));
         // Existing snapshots are signed with the repository id in the lost file, and would never
         // verify again.
         if snapshots.as_ref().is_ok_and(|files| !files.is_empty()) {

@@ -4,7 +4,7 @@ use std::{env, io, path::Path};
 
 use mailrook_admin_api::{BackupDestination, S3Access, Secret};
 use mailrook_backup::{BackupError, BackupTarget, BackupWriter, Recipient, RepositorySecrets};
-use mailrook_config::BackupConfig;
+use mailrook_config::{BackupConfig, ColdConfig};
 use mailrook_types::NodeId;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -153,18 +153,29 @@ pub fn recipients(texts: &[String]) -> Result<Vec<Recipient>, SettingsError> {
     parsed.map_err(SettingsError::Recipient)
 }
 
+/// Reads the `s3_*` keys of a table.
+macro_rules! s3_access {
+    ($config:ident) => {
+        Ok(S3Access {
+            endpoint: $config.s3_endpoint.clone(),
+            region: Some($config.s3_region.clone()),
+            access_key: $config.s3_access_key.clone(),
+            secret_key: $config.s3_secret_key_file.as_deref().map(read_secret).transpose()?,
+            instance_role: $config.s3_instance_role,
+            virtual_hosted: $config.s3_virtual_hosted,
+            ca_file: $config.s3_ca_file.clone(),
+        })
+    };
+}
+
 /// S3 settings from the configuration, with the secret key read from its file.
 pub fn configured_access(config: &BackupConfig) -> Result<S3Access, SettingsError> {
-    let secret = config.s3_secret_key_file.as_deref().map(read_secret);
-    Ok(S3Access {
-        endpoint: config.s3_endpoint.clone(),
-        region: Some(config.s3_region.clone()),
-        access_key: config.s3_access_key.clone(),
-        secret_key: secret.transpose()?,
-        instance_role: config.s3_instance_role,
-        virtual_hosted: config.s3_virtual_hosted,
-        ca_file: config.s3_ca_file.clone(),
-    })
+    s3_access!(config)
+}
+
+/// Like [`configured_access`], for the cold tier.
+pub fn cold_access(config: &ColdConfig) -> Result<S3Access, SettingsError> {
+    s3_access!(config)
 }
 
 /// Reads the secret key. While its file is missing or half written, returns the previous one.

@@ -12,6 +12,7 @@ mod access;
 mod archive;
 mod archive_timer;
 mod body_filter;
+mod cold;
 mod cold_parts;
 mod error;
 mod generation;
@@ -37,6 +38,7 @@ mod service;
 mod snapshot;
 mod worker;
 
+pub use cold::{ColdService, NodeTierReport};
 pub use error::SettingsError;
 pub use job::{configured_access, target};
 pub use records::backed_up_cluster;

@@ -37,6 +37,8 @@ const CREDIT_MAX: Duration = Duration::from_millis(250);
 /// Maximum length of one pause, which bounds the delay of a cancellation.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+const SNAPSHOT_READ_JOB: &str = "backup-read";
+
 /// Sum of all readers' pauses in this process, in microseconds.
 static PAUSED_MICROS: AtomicU64 = AtomicU64::new(0);
 
@@ -46,23 +48,31 @@ thread_local! {
 }
 
 /// Pacer of one snapshot's threads on this node. They must do no other work.
-pub struct Pacer(Mutex<CpuBudget>);
+pub struct Pacer {
+    budget: Mutex<CpuBudget>,
+    job: &'static str,
+}
 
 impl Pacer {
     /// Creates a pacer. The node counts as idle during the first [`WINDOW`].
     pub fn new(node: &Node) -> Pacer {
+        Pacer::for_job(node, SNAPSHOT_READ_JOB)
+    }
+
+    /// Like [`Pacer::new`], for other background work, whose CPU time is charged to `job`.
+    pub fn for_job(node: &Node, job: &'static str) -> Pacer {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let cores = u32::try_from(cores).unwrap_or(u32::MAX);
         let budget = CpuBudget::new(cores, Instant::now(), applied_entries(node));
-        Pacer(Mutex::new(budget))
+        Pacer { budget: Mutex::new(budget), job }
     }
 
     /// Charges the CPU time that the current thread has used since its last charge.
     pub fn charge_thread(&self) {
         let total = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let used = total.saturating_sub(CHARGED.replace(total));
-        mailrook_supervisor::record_cpu_time("backup-read", used);
-        self.0.lock().charge(Instant::now(), used);
+        mailrook_supervisor::record_cpu_time(self.job, used);
+        self.budget.lock().charge(Instant::now(), used);
     }
 
     /// Returns the function that a reader calls after each record. It sleeps while the snapshot is
@@ -75,10 +85,12 @@ impl Pacer {
             }
             self.charge_thread();
             let entries = || applied_entries(node);
-            let pause = self.0.lock().pause(Instant::now(), entries);
+            let pause = self.budget.lock().pause(Instant::now(), entries);
             thread::sleep(pause);
-            // A pause is at most `PAUSE_MAX`.
-            PAUSED_MICROS.fetch_add(pause.as_micros() as u64, Ordering::Relaxed);
+            if self.job == SNAPSHOT_READ_JOB {
+                // A pause is at most `PAUSE_MAX`.
+                PAUSED_MICROS.fetch_add(pause.as_micros() as u64, Ordering::Relaxed);
+            }
             step_begun.set(Instant::now());
         }
     }

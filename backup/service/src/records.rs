@@ -57,6 +57,9 @@ pub struct SnapshotRecord {
     /// Description of the damaged mail that the snapshot omits; absent if it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omission: Option<String>,
+    /// Timeline and log time at which each group was read; empty below `Feature::ColdTier`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub positions: BTreeMap<u32, (u64, i64)>,
 }
 
 /// Known repositories, and the latest results of snapshots, pruning and verification.
@@ -226,6 +229,7 @@ mod tests {
             repository: Some(repository.to_owned()),
             recipients: old.clone(),
             omission: None,
+            positions: BTreeMap::new(),
         };
         let mut records = BackupRecords::default();
         records.set_last(made("one"));

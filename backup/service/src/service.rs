@@ -62,15 +62,15 @@ const RUNS_MAX: usize = 16;
 /// This node's backup service.
 pub struct BackupService {
     own: Weak<BackupService>,
-    workers: BackupWorkers,
-    replicas: Replicas,
-    cluster: u128,
+    pub(crate) workers: BackupWorkers,
+    pub(crate) replicas: Replicas,
+    pub(crate) cluster: u128,
     /// Name of this node.
-    name: String,
+    pub(crate) name: String,
     /// Start time of this process.
     started: Timestamp,
     /// Settings, with this site's repository in place of `backup.to`.
-    config: RwLock<BackupConfig>,
+    pub(crate) config: RwLock<BackupConfig>,
     /// Locked before `config`.
     site: Mutex<KnownSite>,
     /// Notified when `backup.to` may have changed.
@@ -163,7 +163,7 @@ impl BackupService {
         *self.failure.lock() = None;
     }
 
-    fn shared(&self) -> SharedRecords<'_> {
+    pub(crate) fn shared(&self) -> SharedRecords<'_> {
         SharedRecords {
             directory: &self.replicas.directory,
             cluster: self.cluster,
@@ -243,7 +243,7 @@ impl BackupService {
         }
     }
 
-    fn leads_meta_group(&self) -> bool {
+    pub(crate) fn leads_meta_group(&self) -> bool {
         let meta = self.replicas.node.group(ShardId::META);
         meta.is_some_and(|meta| meta.status().role == RaftRole::Leader)
     }
@@ -570,7 +570,7 @@ impl BackupService {
         peers::send(&self.workers.network, leader, peers::start_snapshot(init)).await
     }
 
-    async fn meta_leader(&self) -> Result<NodeId, ServiceError> {
+    pub(crate) async fn meta_leader(&self) -> Result<NodeId, ServiceError> {
         let meta = self.replicas.node.group(ShardId::META);
         let own = meta.and_then(|meta| meta.status().leader);
         match own {

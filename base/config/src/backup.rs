@@ -1,22 +1,20 @@
 //! Table `[backup]`: backup repository, schedule and retention.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use serde::Serialize;
 
 use super::{
     declaration::settings,
-    reader::{TableReader, TomlValue},
+    reader::TableReader,
+    s3::{self, settings_with_s3, target},
     value::{
-        self, Bounded, ByteSize, TimeSpan, ValueParser, boolean, number, parsed_string, path,
-        single_line, span, string_list,
+        self, Bounded, ByteSize, TimeSpan, ValueParser, number, parsed_string, span, string_list,
     },
 };
 
-/// URL prefix of an S3 repository.
-const S3: &str = "s3://";
-
-settings! {
+settings_with_s3! {
+    s3(Store);
     /// Online [backups](../guides/operations/backup.md): periodic snapshots, plus a continuous
     /// archive of changes that lags by at most a minute. In a cluster, use the same settings on all
     /// store nodes; one of them coordinates the backup.
@@ -50,27 +48,6 @@ settings! {
         /// Maximum bytes per second that each node reads for backups and verification, such as
         /// `"50MB"`. `"0B"` means no limit.
         rate_max: ByteSize = "0B", rate_or_size("0B", "1TB"), reloadable;
-        /// URL of an S3-compatible service.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        s3_endpoint: Option<String>, parsed_string(endpoint), reloadable, agree(Store),
-            default_is("Amazon S3"), example("https://s3.example.net");
-        /// Region of the bucket.
-        s3_region: String = (BackupConfig::DEFAULT_S3_REGION), single_line,
-            reloadable, agree(Store);
-        /// ID of the S3 access key.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        s3_access_key: Option<String>, single_line, reloadable, example("mailrook");
-        /// File that contains only the S3 secret key.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        s3_secret_key_file: Option<PathBuf>, path, reloadable, example("/etc/mailrook/s3-secret");
-        /// Authenticates with the EC2 instance role (IMDSv2) instead of an access key.
-        s3_instance_role: bool = false, boolean, reloadable;
-        /// Puts the bucket in the host name (`BUCKET.s3.example.net`) instead of the path.
-        s3_virtual_hosted: bool = false, boolean, reloadable, agree(Store);
-        /// PEM file of CA certificates for verifying the S3 service, at the same path on all nodes.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        s3_ca_file: Option<PathBuf>, path, reloadable, default_is("the system's CAs"),
-            example("/etc/mailrook/s3-ca.pem");
     }
 }
 
@@ -138,51 +115,9 @@ fn check(backup: &BackupConfig, section: &TableReader<'_, '_>) {
              `mailrook backup key` creates a key and prints the line to add",
         );
     }
-    if backup.to.as_ref().is_some_and(|to| !to.starts_with(S3)) && backup.s3_endpoint.is_some() {
-        report(
-            "s3_endpoint",
-            "backup.s3_endpoint requires to = \"s3://BUCKET/PREFIX\", but backup.to is a \
-             directory; remove one of them",
-        );
+    for (line, text) in s3::conflicts(section, backup.to.as_deref(), backup.s3_instance_role) {
+        section.reader.report(line, text);
     }
-    if backup.s3_instance_role && has("s3_access_key") {
-        report(
-            "s3_instance_role",
-            "backup.s3_instance_role and s3_access_key are mutually exclusive; remove one of them",
-        );
-    }
-    if has("s3_access_key") != has("s3_secret_key_file") {
-        let there = match has("s3_access_key") {
-            true => "s3_access_key",
-            false => "s3_secret_key_file",
-        };
-        report(
-            there,
-            "backup.s3_access_key and s3_secret_key_file must be set together; the file contains \
-             only the secret key",
-        );
-    }
-}
-
-/// Parses the repository location: a directory or an S3 URL.
-fn target(value: &TomlValue<'_, '_>) -> Result<String, String> {
-    let text = value::string(value)?;
-    if let Some(place) = text.strip_prefix(S3) {
-        return match place.split('/').next() {
-            Some(bucket) if !bucket.is_empty() => Ok(text),
-            _ => Err(format!("{text:?} has no bucket name; use \"s3://BUCKET/PREFIX\"")),
-        };
-    }
-    if text.contains("://") {
-        return Err(format!("{text:?} is neither a directory nor \"s3://BUCKET/PREFIX\""));
-    }
-    if text.split('/').next().is_some_and(|first| first.contains(':')) {
-        return Err(format!(
-            "{text:?} looks like a remote path, which is not supported: mount the share and use \
-             its mount point, or use \"s3://BUCKET/PREFIX\""
-        ));
-    }
-    Ok(path(value)?.display().to_string())
 }
 
 /// Checks the syntax of an age recipient. The checksum is verified when the key is used.
@@ -204,16 +139,6 @@ fn recipient(text: &str) -> Result<String, String> {
         false => Err(format!(
             "{text:?} is not a public key from `mailrook backup key`; expected 62 characters \
              beginning with \"age1\""
-        )),
-    }
-}
-
-fn endpoint(text: &str) -> Result<String, String> {
-    let host = ["https://", "http://"].iter().find_map(|scheme| text.strip_prefix(scheme));
-    match host {
-        Some(host) if !host.is_empty() && !host.contains(['@', ' ']) => Ok(text.to_owned()),
-        _ => Err(format!(
-            "{text:?} is not an S3 endpoint; expected a URL such as \"https://s3.example.net\""
         )),
     }
 }

@@ -94,6 +94,8 @@ pub enum AgreementScope {
     Web,
     /// Nodes that order certificates.
     Acme,
+    /// Nodes that store or read mail: all but a witness without clients.
+    Mail,
 }
 
 impl SettingTable {
@@ -150,6 +152,11 @@ impl AgreementScope {
             AgreementScope::Store => has(NodeRole::Store),
             AgreementScope::Web => config.listen.serves_site(),
             AgreementScope::Acme => config.acme.is_some(),
+            AgreementScope::Mail => {
+                !config.cluster.witness
+                    || AgreementScope::Clients.includes(config)
+                    || AgreementScope::Web.includes(config)
+            }
         }
     }
 }

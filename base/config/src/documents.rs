@@ -211,6 +211,7 @@ fn agreement_table() -> String {
             AgreementScope::Store => "the `store` role",
             AgreementScope::Web => "`listen.https` or `listen.web`",
             AgreementScope::Acme => "`[acme]`",
+            AgreementScope::Mail => "mail or clients",
         };
         text += &format!("| with {nodes} | {} |\n", entries.join("; "));
     }

@@ -20,6 +20,7 @@ mod admin;
 mod adoption;
 mod backup;
 mod checks;
+mod cold;
 mod connections;
 mod declaration;
 mod dns;
@@ -43,6 +44,7 @@ mod relay;
 mod reports;
 mod rewrite;
 mod route_shaping;
+mod s3;
 mod search;
 mod shared_settings;
 mod sieve;
@@ -72,6 +74,7 @@ pub use acme::AcmeConfig;
 pub use admin::{AdminConfig, AdminSocketConfig};
 pub use adoption::Adoption;
 pub use backup::{BackupConfig, DayTime};
+pub use cold::ColdConfig;
 pub use connections::{ConnectionsConfig, LoginConfig, NetworkSetting};
 pub use declaration::{AgreementScope, Setting, SettingTable, TableKind, TakesEffect};
 use declaration::{Declared, settings};
@@ -203,6 +206,8 @@ pub struct Config {
     pub cluster: ClusterConfig,
     /// Backups.
     pub backup: BackupConfig,
+    /// Cold tier for old attachments.
+    pub cold: ColdConfig,
     /// Logging settings.
     pub log: LogConfig,
     /// Endpoints for admin commands.
@@ -322,6 +327,7 @@ impl Config {
         self.store.reload(&new.store);
         self.cluster.reload(&new.cluster);
         self.backup.reload(&new.backup);
+        self.cold.reload(&new.cold);
         self.log.reload(&new.log);
         self.admin.reload(&new.admin);
         self.rewrite.clone_from(&new.rewrite);
@@ -405,6 +411,7 @@ fn declared_tables() -> Vec<SettingTable> {
         WebConfig::table(),
         ClusterConfig::table(),
         BackupConfig::table(),
+        ColdConfig::table(),
         LogConfig::table(),
         AdminConfig::table(),
     ]
@@ -423,6 +430,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     let bounds = ConnectionsConfig::read(&connections);
     let admin = root.table("admin");
     let cluster = root.table("cluster");
+    let cold = root.table("cold");
     // A missing host name has been reported; use a placeholder to validate the rest.
     let hostname = hostname.or_else(|| value::hostname("localhost").ok())?;
     let node = ClusterConfig::read(&cluster, &hostname);
@@ -466,6 +474,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         store: StoreConfig::read(&root.table("store"), budget),
         cluster: node,
         backup: backup::read(&root.table("backup")),
+        cold: ColdConfig::read(&cold),
         log: LogConfig::read(&root.table("log")),
         admin: AdminConfig::read(&admin, &data_dir),
         hostname,
@@ -482,6 +491,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     checks::admin(&config, &admin);
     checks::addresses(&config, &listen, &admin, &cluster);
     checks::cluster(&config, &cluster);
+    cold::check(&config, &cold);
     checks::smtp_memory(&config.smtp, &smtp);
     checks::imap_memory(&config.imap, &imap);
     checks::connections(&config.connections, &connections);

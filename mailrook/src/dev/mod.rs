@@ -368,7 +368,7 @@ pub fn levels() -> Result<FeatureLevels, String> {
 /// Keeps a throwaway server away from the data of a real one whose environment it inherits.
 fn refuse_real_data() -> Result<(), CliError> {
     for (setting, variable) in mailrook_config::Environment::of_process().origins() {
-        let shared = ["data_dir", "cluster", "backup", "local.spool", "admin.socket"];
+        let shared = ["data_dir", "cluster", "backup", "cold", "local.spool", "admin.socket"];
         if shared.iter().any(|name| setting.starts_with(name)) {
             return Err(CliError::Usage(format!(
                 "{variable} could point the throwaway server at real data; unset it"

@@ -7,7 +7,7 @@ use std::{fs::File, io, path::Path};
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
-use mailrook_config::{Config, ConfigSource, SiteSettings};
+use mailrook_config::{AgreementScope, Config, ConfigSource, SiteSettings};
 use mailrook_net::{load_secret, trusted_roots};
 use mailrook_oauth::TokenVerifier;
 use mailrook_site_settings::StoredSettings;
@@ -132,6 +132,7 @@ impl AppliedSettings {
             let is_used = match key.split('.').next() {
                 Some("ldap") => config.ldap.is_some(),
                 Some("oauth") => config.oauth.is_some(),
+                Some("cold") => AgreementScope::Mail.includes(config),
                 _ => config.has_role(NodeRole::Front),
             };
             let path = self.source.path().with_file_name("").join(path);
@@ -246,7 +247,7 @@ impl AppliedSettings {
 /// Reads a setting's file as the next start will, so that no stored value can prevent that.
 pub fn check_content(key: &str, path: &Path, config: &Config) -> Result<(), String> {
     match (key.rsplit('.').next(), &config.oauth) {
-        (Some("ca_file"), _) => trusted_roots(Some(path)).map(drop),
+        (Some("ca_file" | "s3_ca_file"), _) => trusted_roots(Some(path)).map(drop),
         (Some("jwks_file"), Some(oauth)) => {
             TokenVerifier::new(oauth.clone()).map(drop).map_err(|error| error.to_string())
         }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 
 use mailrook_admin_cluster::{ClusterSessions, NetworkPeers, ScrubService, ShardLeaderHints};
 use mailrook_admin_server::{RequestHandler, ServerHost};
-use mailrook_backup_service::BackupService;
+use mailrook_backup_service::{BackupService, ColdService};
 use mailrook_config::{Config, SharedSettings};
 use mailrook_filter::SpamFilter;
 use mailrook_health::{LeaderlessGroups, OverviewCache, QueueMetrics};
@@ -53,10 +53,13 @@ pub(super) async fn running_server(
     let migrations = migration_service(&config, services, &sessions);
     let ldap = Ldap::start(&config, options.keep_root, services, Arc::clone(&migrations), jobs);
     let outgoing = services.outgoing.as_ref();
+    let backups = BackupService::new(store.replicas(), &config);
+    let members = local.clone();
     let running = Arc::new(RunningServer {
         sessions,
         stall_log,
-        backups: BackupService::new(store.replicas(), &config),
+        cold: ColdService::new(Arc::clone(&backups), &config, move || members.other_members()),
+        backups,
         migrations,
         ldap,
         sieve: services.sieve.clone(),

@@ -72,6 +72,9 @@ fn start_store_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>, service
     jobs.spawn_graceful("backup-schedule", Arc::clone(&running.backups), |backups, shutdown| {
         Arc::clone(backups).run_schedule(shutdown)
     });
+    jobs.spawn_graceful("cold-tier", Arc::clone(&running.cold), |cold, shutdown| {
+        Arc::clone(cold).run(shutdown)
+    });
     let context = (Arc::clone(&running.scrub), store.local());
     jobs.spawn_graceful("scrub", context, |(scrub, local), shutdown| {
         Arc::clone(scrub).run(local.clone(), shutdown)

@@ -12,6 +12,7 @@ use super::{outgoing::SenderRequest, running_server::RunningServer};
 pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices {
     let mut services = PeerServices::default();
     running.backups.register(&mut services);
+    running.cold.register(&mut services);
     let erasure = ErasureService::new(local);
     services.register(PeerService::Erasure, move |request| {
         let response = erasure.clone().answer(request);

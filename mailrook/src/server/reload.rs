@@ -128,6 +128,9 @@ impl RunningServer {
         if live.iter().any(|name| name.starts_with("backup.")) {
             self.backups.change_config(merged.backup.clone());
         }
+        if config.cold != merged.cold {
+            self.cold.change_config(&merged);
+        }
         reloaded.extend(live.into_iter().filter(|name| name != "tls.certificate"));
         *config = merged;
         info!(?reloaded, ?needs_restart, ?without_effect, "reloaded");
@@ -255,7 +258,9 @@ mod tests {
              [backup]\nto = \"s3://b\"\nrecipients = [\"age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq\"]\n\
              every = \"1h\"\nat = \"02:00\"\nkeep = \"1d\"\nkeep_daily = 2\nkeep_weekly = 3\nkeep_monthly = 4\nverify_every = \"1d\"\n\
              rate_max = \"1MB\"\ns3_endpoint = \"http://[::1]:1\"\ns3_region = \"r\"\ns3_access_key = \"a\"\ns3_secret_key_file = \"f\"\n\
-             s3_virtual_hosted = true\ns3_ca_file = \"c\"\n",
+             s3_virtual_hosted = true\ns3_ca_file = \"c\"\n\
+             [cold]\nto = 's3://c'\nafter = '1s'\ndelete_after = '1s'\ns3_endpoint = 'http://[::1]:1'\ns3_region = 'r'\n\
+             s3_access_key = 'a'\ns3_secret_key_file = 'f'\ns3_virtual_hosted = true\ns3_ca_file = 'c'\n",
         );
         let more = config(
             "[filter]\nenabled = false\ntrusted = []\nspam_threshold = 6.0\nreject_threshold = 9.0\nforward_spam = true\n\
@@ -272,6 +277,7 @@ mod tests {
         new.quota = more.quota;
         // A file cannot have it beside an access key.
         new.backup.s3_instance_role = true;
+        new.cold.s3_instance_role = true;
         new.store.create = false;
         new.cluster.may_differ = vec!["relay".to_owned()];
         new.outgoing.wait_for_spf = false;

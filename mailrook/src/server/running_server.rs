@@ -22,7 +22,7 @@ use mailrook_admin_cluster::{
 };
 use mailrook_admin_host::{AdminError, BackupHost, MigrationHost, SessionHost, SiteSettingsHost};
 use mailrook_admin_server::{ClusterHost, ExaminationInput, NodeAddresses, PublicSite, ServerHost};
-use mailrook_backup_service::BackupService;
+use mailrook_backup_service::{BackupService, ColdService};
 use mailrook_budget::PoolUsage;
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_config::{Config, MailRouteDomain, RewriteScope};
@@ -102,6 +102,8 @@ pub struct RunningServer {
     pub(super) stall_log: Arc<StallLog>,
     /// Backup service, which also handles backup requests from other nodes.
     pub(super) backups: Arc<BackupService>,
+    /// Access to the cold tier, and its background work.
+    pub(super) cold: Arc<ColdService>,
     /// Migrations from external back ends.
     pub(super) migrations: Arc<MigrationService>,
     pub(super) ldap: Arc<super::ldap::Ldap>,

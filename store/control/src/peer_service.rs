@@ -37,6 +37,8 @@ pub enum PeerService {
     Sessions,
     /// Checking and applying the site settings.
     Settings,
+    /// The cold tier. Since [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    Cold,
 }
 
 type Handler =

@@ -21,7 +21,7 @@ use object_store::{
 };
 use tokio::runtime::Runtime;
 
-use super::{FOLDERS, Storage, StoredFile, http::BucketConnector, is_hidden};
+use super::{Storage, StoredFile, http::BucketConnector, is_hidden};
 use crate::{BackupError, BackupTarget, BucketTarget};
 
 /// Number of runtime threads. They only poll the network; requests run on the calling threads.
@@ -60,7 +60,7 @@ impl BucketStorage {
             wrong(
                 "an S3 access key and secret key are required: set them in the configuration, or \
                  in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. On EC2, set \
-                 backup.s3_instance_role"
+                 s3_instance_role"
                     .to_owned(),
             )
         })?;
@@ -143,6 +143,11 @@ impl BucketStorage {
         }
         if says(&["AuthorizationHeaderMalformed", "PermanentRedirect"]) {
             return refused("the bucket is in another region: configure the correct region");
+        }
+        // RFC 9110 §15.5.17: the range starts beyond the end.
+        if status == 416 {
+            let reason = "the object is truncated".to_owned();
+            return BackupError::Damaged { target, name: name.to_owned(), reason };
         }
         if status == 507 || says(&["QuotaExceeded", "InsufficientStorage", "StorageFull"]) {
             return BackupError::Full { target };
@@ -329,14 +334,14 @@ impl Storage for BucketStorage {
         }
     }
 
-    fn prepare(&self) -> Result<(), BackupError> {
+    fn prepare(&self, folders: &[&str]) -> Result<(), BackupError> {
         let prefix = self.path("");
         let found = self.wait("", self.store.list_with_delimiter(Some(&prefix)))?;
         let files = found.objects.iter().map(|object| &object.location);
         let names = files.chain(&found.common_prefixes);
         let other = names
             .filter_map(Path::filename)
-            .find(|name| !FOLDERS.contains(name) && !is_hidden(name));
+            .find(|name| !folders.contains(name) && !is_hidden(name));
         match other {
             None => Ok(()),
             Some(other) => Err(BackupError::Foreign {

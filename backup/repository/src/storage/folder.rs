@@ -229,7 +229,7 @@ impl Storage for FolderStorage {
         }
     }
 
-    fn prepare(&self) -> Result<(), BackupError> {
+    fn prepare(&self, folders: &[&str]) -> Result<(), BackupError> {
         let foreign = |reason: String| BackupError::Foreign {
             target: self.root.display().to_string(),
             reason,
@@ -251,12 +251,12 @@ impl Storage for FolderStorage {
                 let name = entry?.file_name();
                 // Ignore the file system's own directories, and ours from an interrupted attempt.
                 let known =
-                    name.to_str().is_some_and(|name| is_hidden(name) || FOLDERS.contains(&name));
+                    name.to_str().is_some_and(|name| is_hidden(name) || folders.contains(&name));
                 if !known {
                     return Ok(Some(name));
                 }
             }
-            for folder in FOLDERS {
+            for folder in folders {
                 match fs::create_dir(self.root.join(folder)) {
                     Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
                     _ => {}
@@ -332,7 +332,7 @@ mod tests {
     fn several_nodes_write_into_one_folder() {
         let folder = tempfile::tempdir().unwrap();
         let nodes = [1, 2].map(|node| (node, FolderStorage::new(folder.path().to_owned())));
-        nodes[0].1.prepare().unwrap();
+        nodes[0].1.prepare(&FOLDERS).unwrap();
         let content = |node: u8| vec![node; 1 << 20];
         std::thread::scope(|scope| {
             for (node, storage) in &nodes {

@@ -50,8 +50,8 @@ pub(crate) trait Storage: Send + Sync {
     /// Removes a file if it exists.
     fn remove(&self, name: &str) -> Result<(), BackupError>;
 
-    /// Creates the directories of a new repository. Fails if the location contains other data.
-    fn prepare(&self) -> Result<(), BackupError>;
+    /// Creates the directories of a new location. Fails if it contains other data.
+    fn prepare(&self, folders: &[&str]) -> Result<(), BackupError>;
 
     /// Removes temporary files older than a day, left by killed writers.
     fn remove_unfinished(&self) -> Result<(), BackupError>;
@@ -63,7 +63,7 @@ pub(crate) const FOLDERS: [&str; 7] =
 
 /// True for names reserved by file systems and file servers, such as `.snapshot`, `@eaDir` and
 /// `#recycle`.
-fn is_hidden(name: &str) -> bool {
+pub(crate) fn is_hidden(name: &str) -> bool {
     name.starts_with(['.', '@', '#']) || name == "lost+found"
 }
 

@@ -1,0 +1,154 @@
+//! This node's part in the cold tier: its access to the packs, and the rounds of the shards that it
+//! leads. Only its own threads touch the tier, so one that hangs delays nothing else.
+
+mod deletion;
+mod peers;
+mod probe;
+mod record;
+mod rounds;
+mod tier;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use futures::future::{BoxFuture, join_all};
+use mailrook_admin_host::AdminError;
+use mailrook_config::Config;
+use mailrook_control::{PeerCallError, PeerService, PeerServices};
+use mailrook_net::ShutdownSignal;
+use mailrook_store_api::Mailstore;
+use mailrook_tiering::TierReport;
+use mailrook_types::{Feature, FeatureDisabled, NodeId, ShardId, Timestamp};
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+
+use self::{peers::ColdRequest, record::TierRecord, tier::Tier};
+use crate::BackupService;
+
+/// Source of the IDs and names of the cluster's other nodes.
+type OtherMembers = Arc<dyn Fn() -> Vec<(NodeId, String)> + Send + Sync>;
+
+/// This node's service for the cold tier.
+pub struct ColdService {
+    tier: RwLock<Arc<Tier>>,
+}
+
+/// One node's view of the cold tier.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeTierReport {
+    /// Value of `cold.to` on the node.
+    pub to: Option<String>,
+    /// Reason why the node cannot reach the tier now.
+    pub access_failure: Option<String>,
+    /// Requests that reads have sent since the process started.
+    pub read_requests: u64,
+    /// Bytes that they asked for.
+    pub read_bytes: u64,
+    /// Reads that have failed.
+    pub read_failures: u64,
+    /// Time and cause of the last failed read.
+    pub last_read_failure: Option<(Timestamp, String)>,
+    /// Shards that the node leads. Without `cold.to`, only those that have packs.
+    pub shards: BTreeMap<ShardId, TierReport>,
+    /// Directories of packs that belong to no shard of this cluster; from the meta leader only.
+    pub unknown_directories: Vec<String>,
+}
+
+impl ColdService {
+    /// Creates the service, and gives the node's reader its store. Does not access the tier.
+    pub fn new(
+        backups: Arc<BackupService>,
+        config: &Config,
+        other_members: impl Fn() -> Vec<(NodeId, String)> + Send + Sync + 'static,
+    ) -> Arc<ColdService> {
+        let tier = Tier::open(backups, Arc::new(other_members), Handle::current(), config);
+        Arc::new(ColdService { tier: RwLock::new(tier) })
+    }
+
+    /// Applies new settings, and ends the round in progress.
+    pub fn change_config(&self, config: &Config) {
+        let old = self.tier();
+        let (backups, others) = (Arc::clone(&old.backups), Arc::clone(&old.other_members));
+        let new = Tier::open(backups, others, old.runtime.clone(), config);
+        *self.tier.write() = new;
+        old.end.shut_down();
+    }
+
+    /// Runs the probe and the rounds until shutdown, which does not wait for them.
+    pub fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while !shutdown.is_requested() {
+                let tier = self.tier();
+                tier.spawn("cold-probe", probe::run);
+                tier.spawn("cold-rounds", rounds::run);
+                let mut ended = tier.ended.clone();
+                tokio::select! {
+                    () = ended.wait_for_request() => {}
+                    () = shutdown.wait_for_request() => tier.end.shut_down(),
+                }
+            }
+        })
+    }
+
+    /// Registers the handler for requests from other nodes. It does not keep the service alive.
+    pub fn register(self: &Arc<Self>, services: &mut PeerServices) {
+        let own: Weak<ColdService> = Arc::downgrade(self);
+        services.register(PeerService::Cold, move |request: ColdRequest| {
+            let tier = own.upgrade().map(|service| service.tier());
+            async move {
+                let stopping =
+                    || PeerCallError::Unreachable(mailrook_transport::NODE_STOPPING.to_owned());
+                tier.ok_or_else(stopping)?.answer(request).await
+            }
+        });
+    }
+
+    /// Returns this node's report, from memory.
+    pub fn local_report(&self) -> NodeTierReport {
+        self.tier().report()
+    }
+
+    /// Returns each member's name with its report, or the reason for its absence; this node first.
+    pub async fn cluster_reports(&self) -> Vec<(String, Result<NodeTierReport, String>)> {
+        let tier = &self.tier();
+        let others = (tier.other_members)().into_iter().map(|(node, name)| async move {
+            if !tier.directory().has_reached(Feature::ColdTier) {
+                return (name, Err(FeatureDisabled(Feature::ColdTier).to_string()));
+            }
+            let report = tier.ask::<NodeTierReport>(node, ColdRequest::Report).await;
+            (name, report.map_err(|error| error.to_string()))
+        });
+        let others = join_all(others).await;
+        [(tier.backups.name.clone(), Ok(tier.report()))].into_iter().chain(others).collect()
+    }
+
+    /// Starts or cancels the recall of all cold parts.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable, or the feature level is too low.
+    pub async fn set_recall(&self, is_recalling: bool) -> Result<(), AdminError> {
+        let tier = self.tier();
+        if !Mailstore::has_feature(tier.directory(), Feature::ColdTier).await? {
+            return Err(AdminError::Refused(FeatureDisabled(Feature::ColdTier).to_string()));
+        }
+        let change = |record: &mut TierRecord| record.is_recalling = is_recalling;
+        Ok(TierRecord::update(tier.directory(), tier.backups.cluster, change).await?)
+    }
+
+    /// True from the start of a recall until it is cancelled, even once it is complete.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn is_recalling(&self) -> Result<bool, AdminError> {
+        let tier = self.tier();
+        Ok(TierRecord::read(tier.directory(), tier.backups.cluster).await?.is_recalling)
+    }
+
+    fn tier(&self) -> Arc<Tier> {
+        Arc::clone(&self.tier.read())
+    }
+}
