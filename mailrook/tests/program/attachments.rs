@@ -51,7 +51,7 @@ fn stored_bytes(dev: &Dev) -> u64 {
     bytes
 }
 
-fn send(port: u16, login: &[&str], (from, to): (&str, &str), message: &str) {
+pub fn send(port: u16, login: &[&str], (from, to): (&str, &str), message: &str) {
     let (mut smtp, _) = Session::open(port);
     let transaction = [
         format!("MAIL FROM:<{from}>"),

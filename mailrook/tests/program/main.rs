@@ -18,6 +18,7 @@ mod certificates;
 mod clocks;
 mod cluster;
 mod cluster_maintenance;
+mod cold_tier;
 mod command_line;
 mod compliance;
 mod delegation;

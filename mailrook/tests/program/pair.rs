@@ -207,7 +207,7 @@ fn from_guide(command: &str) -> String {
 }
 
 /// Waits until this node is the primary, and waits for its standby. It then gets the clients.
-fn until_pair(site: &mut Site, primary: usize) {
+pub fn until_pair(site: &mut Site, primary: usize) {
     site.at = primary;
     let (primary, standby) = (name(primary), name(1 - primary));
     let is_placed = |group: &Value| {

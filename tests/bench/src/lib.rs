@@ -15,7 +15,7 @@
 //! the generated mail with real mail. `overload` measures quiet users beside heavy loads, and
 //! `spam` the accuracy of the spam filter. `links` measures commands between distant nodes, and
 //! `full_text` the search index beside Xapian. `soak` runs a cluster for long, and a large shard
-//! through its upkeep.
+//! through its upkeep. `cold` measures the cold tier.
 //!
 //! *Architecture Invariant:* no crate depends on this one, and it shares no code with the crates that
 //! it measures. Tools that tests also need belong in `mailrook-tests`.
@@ -26,6 +26,7 @@ mod calibration;
 mod callgrind;
 mod catch_up;
 mod cluster;
+mod cold;
 mod come_back;
 mod delivery_rates;
 mod expunge;
@@ -75,6 +76,7 @@ pub use backup::{BACKUP_PARTS, BackupOptions, measure_backups};
 pub use calibration::check_corpus;
 pub use catch_up::measure_catch_up;
 pub use cluster::{Bursts, cluster_table, measure_bursts, measure_idle};
+pub use cold::measure_cold_tier;
 pub use come_back::{FrontEndLoss, StandStill, come_back_table, measure_come_back};
 pub use expunge::measure_expunge;
 pub use fail_over::{Event, Interruptions, fail_over_table, measure_fail_over};

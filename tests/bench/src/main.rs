@@ -12,13 +12,13 @@ use benchmark::{
     BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, FullTextOptions, JmapOptions, Kind, Options,
     OverloadOptions, PARTS, SIZE_PARTS, SIZES, SizeOptions, check_corpus, cluster_table,
     come_back_table, fail_over_table, growth_table, idle_connections_table, json, list_loads,
-    loads, markdown, measure_backups, measure_bursts, measure_catch_up, measure_come_back,
-    measure_expunge, measure_fail_over, measure_full_text, measure_garbage_collection,
-    measure_growth, measure_idle, measure_idle_connections, measure_instructions, measure_jmap,
-    measure_latency, measure_ldap, measure_links, measure_moves, measure_outgoing,
-    measure_overload, measure_pair, measure_pair_failover, measure_scrub, measure_size,
-    measure_spam, measure_start_up, measure_survival, measure_trace, measure_ways, moves_table,
-    run, run_soak, run_upkeep, survival_table, ways_table,
+    loads, markdown, measure_backups, measure_bursts, measure_catch_up, measure_cold_tier,
+    measure_come_back, measure_expunge, measure_fail_over, measure_full_text,
+    measure_garbage_collection, measure_growth, measure_idle, measure_idle_connections,
+    measure_instructions, measure_jmap, measure_latency, measure_ldap, measure_links,
+    measure_moves, measure_outgoing, measure_overload, measure_pair, measure_pair_failover,
+    measure_scrub, measure_size, measure_spam, measure_start_up, measure_survival, measure_trace,
+    measure_ways, moves_table, run, run_soak, run_upkeep, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -51,10 +51,11 @@ Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailro
        mailrook-bench pair-failover [MESSAGES]
        mailrook-bench trace [ROUNDS [EVENTS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
-       mailrook-bench soak [--minutes N] [--cycles N] [--accounts N] [--rate N] [--stall SECONDS]
+       mailrook-bench soak [--minutes N] [--cycles N] [--accounts N] [--rate N] [--stall SECONDS] [--cold] [--keep-mail]
                       [--megabytes N] [--limit MIB] [--timeout MINUTES] [--keep-free GB] [--out DIR]
        mailrook-bench upkeep [--no-index-wait]
                       [--megabytes N] [--limit MIB] [--timeout MINUTES] [--keep-free GB] [--out DIR]
+       mailrook-bench cold [MEGABYTES]
        mailrook-bench gc [MEGABYTES [ROUNDS]]
        mailrook-bench start-up [MEGABYTES]
        mailrook-bench jmap [--rounds N] [--messages N] [--dir DIR]
@@ -111,9 +112,12 @@ beside a tenth of them.
 accounts: how much longer each takes when everything is ten times as large.
 `soak` runs three nodes with --megabytes of mail (3,000) for --minutes (90), through --cycles (4) of moves, a kill, a backup, a replacement,
 a scrub and an erasure. Its --accounts (60) share a --rate of operations per second (20), none of which may take longer than --stall (30).
+With --cold, attachments move to SeaweedFS, which each cycle stops and hangs. With --keep-mail, deleted mail is kept.
 `upkeep` measures scrub, erasure and rebuild of one shard with --megabytes (30,000); with --no-index-wait, while it is still being indexed.
 Both limit each node to --limit (1,024), give up a wait after --timeout (30 and 120), stop before less than --keep-free (15) is left in TMPDIR,
 and write samples, a plot and logs to --out (a new directory in TMPDIR).
+`cold` moves the attachments of a mailbox of so much mail (500 MB) to SeaweedFS, and measures the bytes that leave the disk, the downloads
+of searches, a backup and a new node, and full downloads at 50 ms per request.
 `gc` measures deliveries while three nodes with so much mail (1,000 MB) erase a tenth of it, beside those before and after (1 round).
 `start-up` measures the start of a node and its memory with so much mail (5,000 MB), and with a tenth of it.
 `jmap` measures JMAP in a mailbox of 100,000 messages beside Cyrus, which it fetches from Debian and does not install: the newest
@@ -421,6 +425,13 @@ fn positive_numbers<const N: usize>(
     Ok(numbers)
 }
 
+fn cold(arguments: &[String]) -> io::Result<()> {
+    let [megabytes] = positive_numbers(arguments, [500])?;
+    raise_file_limit()?;
+    println!("{}", measure_cold_tier(megabytes * 1_000_000, &mut io::stderr())?);
+    Ok(())
+}
+
 fn garbage_collection(arguments: &[String]) -> io::Result<()> {
     let [megabytes, rounds] = positive_numbers(arguments, [1_000, 1])?;
     raise_file_limit()?;
@@ -535,6 +546,7 @@ fn bench() -> io::Result<()> {
         Some(("size", rest)) => return size(rest),
         Some(("soak", rest)) => return run_soak(rest),
         Some(("upkeep", rest)) => return run_upkeep(rest),
+        Some(("cold", rest)) => return cold(rest),
         Some(("gc", rest)) => return garbage_collection(rest),
         Some(("start-up", rest)) => return start_up(rest),
         Some(("jmap", rest)) => return jmap(rest),

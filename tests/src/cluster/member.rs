@@ -190,6 +190,12 @@ impl Member {
         )))
     }
 
+    /// Replaces text in the configuration, and reloads it.
+    pub(super) fn replace_setting(&self, old: &str, new: &str) -> io::Result<()> {
+        fs::write(&self.config, fs::read_to_string(&self.config)?.replace(old, new))?;
+        self.ask(&["reload"], "").map(drop)
+    }
+
     /// The program with this node's configuration, in its namespaces.
     pub fn command(&self) -> Command {
         let mut command = self.space.command(&self.program);

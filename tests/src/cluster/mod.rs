@@ -9,6 +9,7 @@
 //! This needs root, for namespaces, rules and mounts; it has no effect outside them, and leaves
 //! nothing behind, however it ends.
 
+mod bucket;
 mod burst;
 mod certificate;
 mod clients;
@@ -27,6 +28,7 @@ mod space;
 mod sweeper;
 mod view;
 
+pub use bucket::{Bucket, PackTraffic};
 pub use burst::Burst;
 pub use certificate::ServerCertificate;
 pub use clients::{Begun, Client, Clients};

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use super::bucket::Bucket;
 use super::certificate::ServerCertificate;
 use super::member::{Member, MemberOptions, PORTS, name};
 use super::network::Network;
@@ -69,6 +70,8 @@ pub struct ClusterOptions {
     pub cgroups: Option<Arc<MemoryCgroups>>,
     /// Program that the nodes run, if not the one under test.
     pub program: Option<PathBuf>,
+    /// Bucket that every node can reach. [`Self::settings`] must have its section.
+    pub bucket: Option<Arc<Bucket>>,
 }
 
 impl Default for ClusterOptions {
@@ -89,6 +92,7 @@ impl Default for ClusterOptions {
             listen_settings: String::new(),
             cgroups: None,
             program: None,
+            bucket: None,
         }
     }
 }
@@ -175,6 +179,9 @@ impl Cluster {
             program: self.program()?,
         };
         let space = Arc::clone(self.network.space(number));
+        if let Some(bucket) = &self.options.bucket {
+            bucket.attach(&space)?;
+        }
         let member = Member::new(space, control, &options)?;
         let prepared = prepare(self, &member);
         // Even a failed node keeps its index, as it does in the network.
@@ -264,6 +271,12 @@ impl Cluster {
     pub fn imap(&self, node: usize, account: usize) -> io::Result<Imap> {
         let Account { user, password } = &self.accounts[account];
         self.members[node].space().within(|| Imap::login(PORTS.imap, user, password))?
+    }
+
+    /// Replaces text in the additional sections of present and future nodes, and reloads them.
+    pub fn replace_setting(&mut self, old: &str, new: &str) -> io::Result<()> {
+        self.options.settings = self.options.settings.replace(old, new);
+        self.numbers().into_iter().try_for_each(|n| self.members[n].replace_setting(old, new))
     }
 
     /// Has a process group of the test killed with the nodes, however the test ends.

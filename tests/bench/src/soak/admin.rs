@@ -71,8 +71,12 @@ pub(super) fn begin(run: &Run, cluster: &Cluster) -> io::Result<Problems> {
     let metrics = health::get(cluster.member(0), "/metrics")?;
     let limit = format!("mailrook_memory_limit_bytes {}", run.options.limit_bytes);
     ensure(metrics.contains(&limit), format!("the metrics lack `{limit}`"))?;
-    // A run is shorter than the time for which mail is kept, so its disks would only grow.
-    keep_no_deleted_mail(cluster)?;
+    if run.options.keeps_deleted_mail {
+        ask(run, cluster.member(0), &["autoexpunge", "set", "--keep-deleted", "14d", "--yes"])?;
+    } else {
+        // A run is shorter than the time for which mail is kept, so its disks would only grow.
+        keep_no_deleted_mail(cluster)?;
+    }
     let known = problems(cluster)?;
     for problem in known.values() {
         run.recorder.report(format!("problem of the empty cluster: {problem}"));
@@ -89,7 +93,7 @@ pub(super) fn check_status(run: &Run, cluster: &Cluster, known: &Problems) -> io
     Ok("no new problem".to_owned())
 }
 
-fn problems(cluster: &Cluster) -> io::Result<Problems> {
+pub(super) fn problems(cluster: &Cluster) -> io::Result<Problems> {
     let mut problems = Problems::new();
     for number in cluster.numbers() {
         health::add_problems(cluster.member(number), &mut problems)?;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::run::Run;
 use super::{admin, ensure};
 
-pub(super) struct Repository {
+pub(crate) struct Repository {
     /// The nodes' `[backup]` section.
     pub settings: String,
     key: String,
@@ -21,7 +21,8 @@ pub(super) struct Repository {
 }
 
 impl Repository {
-    pub fn new() -> io::Result<Self> {
+    /// Creates a key, and settings for snapshots at this interval.
+    pub fn new(every: &str) -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix("mailrook-backup-").tempdir()?;
         // The nodes change to an ordinary user.
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o1777))?;
@@ -33,7 +34,7 @@ impl Repository {
         let made: Value = serde_json::from_slice(&output.stdout)?;
         Ok(Self {
             settings: format!(
-                "[backup]\nto = {to:?}\nrecipients = [{}]\nevery = \"15m\"\n",
+                "[backup]\nto = {to:?}\nrecipients = [{}]\nevery = {every:?}\n",
                 made["public_key"]
             ),
             key,
@@ -42,7 +43,7 @@ impl Repository {
     }
 
     /// Destroys all nodes, and restores the latest recovery point on a new one.
-    pub fn restore(&self, run: &Run, cluster: &mut Cluster) -> io::Result<()> {
+    pub(super) fn restore(&self, run: &Run, cluster: &mut Cluster) -> io::Result<()> {
         for number in cluster.numbers() {
             run.check(cluster.stop(number));
             run.publish_nodes(cluster);

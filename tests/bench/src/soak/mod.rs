@@ -10,6 +10,7 @@ mod recorder;
 mod run;
 mod sampler;
 mod schedule;
+mod tier;
 mod upkeep;
 mod user;
 mod verdict;
@@ -25,13 +26,14 @@ use mailrook_tests::outside::Outside;
 use mailrook_tests::overload::{Check, Tally, watch};
 use mailrook_tests::worker::read_mailbox;
 
+pub(crate) use backups::Repository;
 pub use upkeep::run_upkeep;
 
 use crate::mail_sets::realistic_mail;
 use crate::search_index;
-use backups::Repository;
 use options::Options;
 use run::Run;
+use tier::Tier;
 use user::{OPERATIONS, Site, User};
 
 const NODES: usize = 3;
@@ -70,7 +72,7 @@ pub fn run_soak(arguments: &[String]) -> io::Result<()> {
 }
 
 fn soak(run: &Run) -> io::Result<()> {
-    let repository = Repository::new()?;
+    let repository = Repository::new("15m")?;
     let mut cluster = Cluster::start(ClusterOptions {
         nodes: NODES,
         shards: SHARDS,
@@ -96,6 +98,9 @@ fn soak(run: &Run) -> io::Result<()> {
     run.save_logs(&cluster);
     ensure(is_filled, "cannot start without the stored mail")?;
     run.step("index", || search_index::await_cluster(&cluster).map(|()| "complete".to_owned()));
+    if run.tier.is_some() {
+        run.step("move to the tier", || Tier::await_first_move(run, &cluster));
+    }
 
     serve(run, &mut cluster, &mut users);
 
@@ -108,6 +113,9 @@ fn soak(run: &Run) -> io::Result<()> {
         })
     });
     run.step("ledger", || audit(run, &cluster, &mut users));
+    if let Some(tier) = &run.tier {
+        run.step("cold tier", || tier.audit(run, &cluster));
+    }
     run.step("verify", || admin::verify(run, &cluster));
     run.step("archive", || backups::await_archive(run, &cluster, stopped));
     run.step("status", || admin::check_status(run, &cluster, &known_problems));
@@ -208,6 +216,16 @@ mod tests {
     fn short_soak_completes_every_event_and_accounts_for_all_mail() {
         let line = "--minutes 4 --cycles 1 --megabytes 30 --accounts 12 --rate 6 --timeout 6 --keep-free 1";
         let arguments: Vec<_> = line.split(' ').map(String::from).collect();
+        super::run_soak(&arguments).unwrap();
+    }
+
+    #[test]
+    #[ignore = "needs --long"]
+    fn short_soak_with_kept_mail_fails_only_cold_reads_while_the_bucket_is_down() {
+        let line = "--cold --keep-mail --minutes 6 --cycles 1 --megabytes 30 --accounts 12 --rate 6 --timeout 6 --keep-free 1";
+        let out = tempfile::Builder::new().prefix("mailrook-soak-").tempdir().unwrap().keep();
+        let mut arguments: Vec<_> = line.split(' ').map(String::from).collect();
+        arguments.extend(["--out".to_owned(), out.display().to_string()]);
         super::run_soak(&arguments).unwrap();
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct Options {
     /// Longest acceptable operation, including its retries.
     pub stall: Duration,
     pub awaits_index: bool,
+    pub has_cold_tier: bool,
+    pub keeps_deleted_mail: bool,
 }
 
 impl Options {
@@ -40,11 +42,21 @@ impl Options {
             rate: 20,
             stall: Duration::from_secs(30),
             awaits_index: true,
+            has_cold_tier: false,
+            keeps_deleted_mail: false,
         };
         let mut arguments = arguments.iter();
         while let Some(name) = arguments.next() {
             if name == "--no-index-wait" && !is_soak {
                 options.awaits_index = false;
+                continue;
+            }
+            if name == "--cold" && is_soak {
+                options.has_cold_tier = true;
+                continue;
+            }
+            if name == "--keep-mail" && is_soak {
+                options.keeps_deleted_mail = true;
                 continue;
             }
             let invalid = |why: &str| io::Error::other(format!("{name} {why}; see --help"));

@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::options::Options;
 use super::recorder::{Event, Recorder};
 use super::sampler::{SAMPLE_INTERVAL, Sampler};
+use super::tier::Tier;
 use super::{ensure, locked, verdict};
 use crate::overload::health;
 use crate::storage::require_temp_on_disk;
@@ -36,6 +37,7 @@ pub(super) struct LiveNode {
 pub(super) struct Run {
     pub options: Options,
     pub recorder: Recorder,
+    pub tier: Option<Tier>,
     /// True while a node is killed or replaced, which excuses failed attempts.
     pub is_degraded: AtomicBool,
     is_aborted: AtomicBool,
@@ -55,6 +57,7 @@ impl Run {
         let run = Self {
             cgroups: Arc::new(MemoryCgroups::new(nodes_max, options.limit_bytes)?),
             recorder: Recorder::create(&options.out)?,
+            tier: options.has_cold_tier.then(Tier::start).transpose()?,
             options,
             is_degraded: AtomicBool::new(false),
             is_aborted: AtomicBool::new(false),
@@ -85,9 +88,11 @@ impl Run {
             cgroups: Some(Arc::clone(&self.cgroups)),
             environment: [allocator].into(),
             settings: format!(
-                "[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n{settings}",
-                Network::DNS
+                "[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n{settings}{}",
+                Network::DNS,
+                self.tier.as_ref().map(Tier::settings).unwrap_or_default()
             ),
+            bucket: self.tier.as_ref().map(|tier| Arc::clone(&tier.bucket)),
             ..ClusterOptions::default()
         }
     }

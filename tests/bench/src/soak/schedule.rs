@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use mailrook_tests::cluster::Cluster;
+use mailrook_tests::cluster::{Bucket, Cluster};
 
 use super::run::{POLL_INTERVAL, Run};
-use super::{NODES, SHARDS, admin, backups, ensure};
+use super::{NODES, SHARDS, admin, backups, ensure, tier};
 
 /// Steps of a cycle that kill a node.
 pub(super) const KILLS_PER_CYCLE: usize = 2;
@@ -27,6 +27,12 @@ const CYCLE: [(&str, Step); 6] = [
     ("erase", |run, cluster, _| admin::erase(run, cluster)),
 ];
 
+/// Further steps with a cold tier, which begin each cycle.
+const OUTAGES: [(&str, Step); 2] = [
+    ("stop bucket", |run, cluster, _| tier::outage(run, cluster, Bucket::stop)),
+    ("hang bucket", |run, cluster, _| tier::outage(run, cluster, Bucket::hang)),
+];
+
 /// Starts the steps in the first quarter of each cycle, since the last needs the rest: an erasure
 /// yields to users, on one node after another. Slow steps delay later ones, and can extend the run.
 pub(super) fn follow(run: &Run, cluster: &mut Cluster) {
@@ -38,11 +44,12 @@ pub(super) fn follow(run: &Run, cluster: &mut Cluster) {
         }
         thread::sleep(POLL_INTERVAL);
     };
-    let steps = options.cycles * CYCLE.len();
+    let outages = OUTAGES.into_iter().filter(|_| run.tier.is_some());
+    let steps: Vec<_> = outages.chain(CYCLE).collect();
     let period = options.duration / options.cycles as u32;
-    let slot = period / (4 * CYCLE.len() as u32);
-    for (index, (name, step)) in CYCLE.into_iter().cycle().take(steps).enumerate() {
-        let (cycle, position) = (index / CYCLE.len(), index % CYCLE.len());
+    let slot = period / (4 * steps.len() as u32);
+    for (index, (name, step)) in steps.repeat(options.cycles).into_iter().enumerate() {
+        let (cycle, position) = (index / steps.len(), index % steps.len());
         let due = period * cycle as u32 + slot * position as u32 + slot / 4;
         wait_until(cluster, due);
         run.step(name, || {

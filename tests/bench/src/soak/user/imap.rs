@@ -8,6 +8,7 @@ use mailrook_tests::corpus::Message;
 use rand::Rng;
 
 use super::{INBOX, User, search_word};
+use crate::soak::tier::Read;
 
 const FOLDER: &str = "Work";
 /// Messages in one APPEND of the initial mail.
@@ -54,7 +55,15 @@ impl User<'_> {
             return Ok(None);
         };
         let number = self.random.random_range(1..=count);
-        let reply = self.imap()?.ok(&format!("FETCH {number} (UID ENVELOPE BODY.PEEK[])"))?;
+        let read = Read::begin(self.run, || {
+            let command = format!("FETCH {number} BODY.PEEK[HEADER.FIELDS (CONTENT-TYPE)]");
+            Ok(self.imap()?.ok(&command)?.lines().concat())
+        })?;
+        let outcome = self.imap()?.ok(&format!("FETCH {number} (UID ENVELOPE BODY.PEEK[])"));
+        let Some(reply) = read.finish(outcome)? else {
+            self.session = None;
+            return Ok(None);
+        };
         let (uid, bytes) = fetches(&reply)?
             .iter()
             .find_map(|fetch| Some((fetch.uid()?, fetch.get("BODY[]")?.bytes().to_vec())))

@@ -6,6 +6,7 @@ use mailrook_tests::client::Jmap;
 use serde_json::{Value, json};
 
 use super::{INBOX, User, search_word};
+use crate::soak::tier::Read;
 use crate::soak::{HTTPS_PORT, ensure};
 
 const PAGE: usize = 20;
@@ -19,7 +20,14 @@ impl User<'_> {
         let (Some(id), Some(blob)) = (page[0]["id"].as_str(), page[0]["blobId"].as_str()) else {
             return ensure(self.ledger.certain(INBOX).is_empty(), "the inbox seems empty");
         };
-        let Some(message) = self.check_read(INBOX, jmap.download(blob)?) else {
+        let read = Read::begin(self.run, || {
+            let request = json!({"ids": [id], "properties": ["header:Content-Type"]});
+            Ok(call(jmap, "Email/get", request, "list")?.to_string())
+        })?;
+        let Some(bytes) = read.finish(jmap.download(blob))? else {
+            return Ok(());
+        };
+        let Some(message) = self.check_read(INBOX, bytes) else {
             return Ok(());
         };
         let seen = vec!["\\Seen".to_owned()];

@@ -7,6 +7,7 @@ use mailrook_tests::cluster::PORTS;
 use rand::seq::IndexedRandom;
 
 use super::{INBOX, User};
+use crate::soak::tier::Read;
 
 impl User<'_> {
     pub(super) fn use_pop3(&mut self) -> io::Result<()> {
@@ -15,7 +16,14 @@ impl User<'_> {
         let Some(&(number, _)) = listed.choose(&mut self.random) else {
             return pop3.quit().map(drop);
         };
-        let Some(message) = self.check_read(INBOX, pop3.retrieve(number)?) else {
+        let read = Read::begin(self.run, || {
+            let header = pop3.lines(&format!("TOP {number} 0"))?.concat();
+            Ok(String::from_utf8_lossy(&header).into_owned())
+        })?;
+        let Some(bytes) = read.finish(pop3.retrieve(number))? else {
+            return Ok(());
+        };
+        let Some(message) = self.check_read(INBOX, bytes) else {
             return pop3.quit().map(drop);
         };
         pop3.command(&format!("DELE {number}"))?;
