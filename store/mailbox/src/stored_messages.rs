@@ -11,7 +11,7 @@ use crate::{
     field_reader::Damage,
     key::{self, account_table, detail_table},
     record::{AccountRecord, AccountStatus, DetailRecord, MessageRecord},
-    scan::{first_keys, scan},
+    scan::{continue_if, first_keys, scan},
 };
 
 /// Counters of an account's messages.
@@ -64,6 +64,24 @@ pub fn visit(
         each(u64::from_be_bytes(*id), &MessageRecord::decode(value)?.hash);
         Ok(ControlFlow::Continue(()))
     })
+}
+
+/// Like [`visit`], but lists at most `limit` messages, and passes over undecodable records.
+pub fn page(
+    view: &dyn ReadView,
+    account: AccountId,
+    first: u64,
+    limit: usize,
+) -> Result<Vec<(u64, BlobHash)>, KvError> {
+    let end = prefix_end(&key::account_table_prefix(account, account_table::MESSAGE));
+    let mut page = Vec::new();
+    scan(view, KeySpace::Index, &key::message(account, first), &end, |key, value| {
+        if let (Some(id), Ok(record)) = (key.last_chunk(), MessageRecord::decode(value)) {
+            page.push((u64::from_be_bytes(*id), record.hash));
+        }
+        Ok(continue_if(page.len() < limit))
+    })?;
+    Ok(page)
 }
 
 /// Returns the details of a message, if it exists.

@@ -33,7 +33,7 @@ pub use field::{Field, Fields};
 pub use folding::fold;
 pub use keyword::Keyword;
 pub use matcher::KeywordMatcher;
-pub use parts::{binary_parts, file_name};
+pub use parts::{binary_parts, file_name, text_and_binary_parts};
 pub use pattern::TermPattern;
 pub use searched_text::{PART_TEXT_BYTES_MAX, Passage, SearchedText};
 pub use term::TERMS_VERSION;

@@ -40,6 +40,13 @@ pub fn binary_parts(structure: &BodyPart) -> Vec<(Vec<u32>, &BodyPart)> {
         .collect()
 }
 
+/// Divides the parts, also those in attached messages, into those whose bytes a search, a snippet or
+/// a preview may read, and the others.
+pub fn text_and_binary_parts(structure: &BodyPart) -> (Vec<&BodyPart>, Vec<&BodyPart>) {
+    let parts = list_parts(structure).into_iter().map(|listed| listed.part);
+    parts.partition(|part| part.content != PartContent::Basic || text_format(part).is_some())
+}
+
 /// Returns the decoded file name of a part.
 pub fn file_name(part: &BodyPart) -> Option<String> {
     let disposition = part.fields.disposition.as_ref();

@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 /// State of one shard's part of the cold tier.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierReport {
+    /// False until the shard's records have been read, while the totals are still 0.
+    pub has_totals: bool,
+    /// True if the last round knew of a recall.
+    pub is_recalling: bool,
     /// Size of the attachment parts on each replica's disk.
     pub local_bytes: u64,
     /// Size of the parts that are only in the tier.
