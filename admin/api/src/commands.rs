@@ -14,9 +14,9 @@ use crate::{
     AccountWithUsage, AdministratorReply, AdministratorRequest, AliasInfo, AppPasswordInfo,
     ApplyPlan, BackendChange, BackendInfo, BackendProbe, BackupDestination, BackupPruned,
     BackupRun, BayesClassification, BayesStatistics, BayesTrainingMessage, ClusterNodeStatus,
-    Declaration, DelegationReply, DelegationRequest, DkimKey, DkimKeyKind, DkimRotationReply,
-    DkimRotationRequest, DnsCheck, DnsRecord, DomainInfo, ErasureReport, Finding,
-    FolderRestoreReply, FolderRestoreRequest, HistoryRange, HostingReply, HostingRequest,
+    ColdStatus, Declaration, DelegationReply, DelegationRequest, DkimKey, DkimKeyKind,
+    DkimRotationReply, DkimRotationRequest, DnsCheck, DnsRecord, DomainInfo, ErasureReport,
+    Finding, FolderRestoreReply, FolderRestoreRequest, HistoryRange, HostingReply, HostingRequest,
     ImportOutcome, ImportedAccount, JournalReply, JournalRequest, LifecycleReply, LifecycleRequest,
     MailboxInfo, MailboxShare, MessageReply, MessageRequest, MetricHistory, MigrationAccount,
     MigrationAction, MigrationCheck, MigrationInfo, MigrationOutcome, NamespaceReply,
@@ -1682,6 +1682,31 @@ operations! {
             subject: None;
         }
 
+        /// Shows the state of the cold tier.
+        ColdStatus => {
+            operation: read "cold-status" in Backups;
+            call: cold_status -> Box<ColdStatus>;
+            reply: ColdStatus { cold_status } => cold_status;
+            permission: SiteLookup;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+
+        /// Starts to bring all attachments back from the cold tier, or lets them move again.
+        ColdRecall {
+            #[serde(default)]
+            cancel: bool,
+        } => {
+            operation: write "cold-recall" in Backups;
+            call: cold_recall -> Box<ColdStatus>;
+            reply: ColdStatus { cold_status } => cold_status;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: cancel.then(|| "cancel".to_owned());
+        }
+
         /// Performs one step of restoring an account's mail from a backup.
         Restore { user: Address, step: RestoreStep } => {
             operation: write "restore" in Backups;
@@ -2222,6 +2247,8 @@ pub enum AdminReply {
     BackupPruned { backup_pruned: BackupPruned },
     /// Result of a fresh start, with the new repository.
     StartedAfresh { started_afresh: bool, repository: Option<String> },
+    /// State of the cold tier.
+    ColdStatus { cold_status: Box<ColdStatus> },
     /// Result of a step of a restore.
     Restored { restored: RestoreReply },
     /// Status of the server.

@@ -25,6 +25,7 @@ mod bayes;
 mod catch_up;
 mod client;
 mod cluster;
+mod cold;
 mod commands;
 mod console_session;
 mod counted;
@@ -151,6 +152,7 @@ pub use upgrade::UpgradeStatus;
 // Modules that declare operations are exported whole, so that a new type needs no entry here.
 pub use account_sync::*;
 pub use administrator::*;
+pub use cold::{ColdShardStatus, ColdStatus};
 pub use commands::*;
 pub use delegation::*;
 pub use dkim::*;

@@ -52,6 +52,9 @@ pub struct ServerStatus {
     /// Backup status; `None` if backups are not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+    /// State of the cold tier; `None` without `cold.to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cold: Option<Box<crate::ColdStatus>>,
     /// Scrub status of this node's replicas; `None` if the node has no replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scrub: Option<crate::ScrubStatus>,

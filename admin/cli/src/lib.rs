@@ -19,6 +19,7 @@ mod bayes;
 mod catch_up;
 mod certificate;
 mod cluster;
+mod cold;
 pub mod confirm;
 mod delegation;
 pub mod deleted_mail;
@@ -145,6 +146,9 @@ pub enum ServerCommand {
     /// Migrate accounts from another mail server
     #[command(subcommand)]
     Migrate(migrate::Command),
+    /// Show the cold tier, or bring its attachments back
+    #[command(subcommand)]
+    Cold(cold::Command),
     /// Manage Sieve scripts, which filter incoming mail
     #[command(subcommand)]
     Sieve(sieve::Command),
@@ -223,6 +227,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Share(command) => share::run(command, context),
         ServerCommand::Backend(command) => backend::run(command, context),
         ServerCommand::Migrate(command) => migrate::run(command, context),
+        ServerCommand::Cold(command) => cold::run(command, context),
         ServerCommand::Sieve(command) => sieve::run(command, context),
         ServerCommand::Bayes(command) => bayes::run(command, context),
         ServerCommand::Session(command) => session::run(command, context),

@@ -157,7 +157,8 @@ fn headline(status: &ServerStatus) -> String {
     format!("{host}: {state}\n{}", lines.concat())
 }
 
-fn trouble(finding: &Finding) -> String {
+/// Formats a finding and its advice, indented.
+pub(crate) fn trouble(finding: &Finding) -> String {
     let mut text = format!("  {}\n", one_line(&finding.found, FOUND_CHARS_MAX));
     // Omit advice that only points to `mailrook status`: its output follows below.
     if let Some(advice) = advice_beyond_status(finding) {
@@ -172,6 +173,7 @@ fn own(status: &ServerStatus) -> String {
     let groups = status.node["groups"].as_array().map_or(0, Vec::len);
     let number = |name: &str| status.node[name].as_u64().map_or("-".to_owned(), human_bytes);
     let attachments = attachments_line(status).unwrap_or_default();
+    let cold = status.cold.as_deref().map_or(String::new(), super::cold::status_line);
     let memory = memory_lines(&status.memory);
     let scrub = status.scrub.as_ref().map_or(String::new(), scrub_line);
     let backup = status.backup.as_ref().map_or(String::new(), backup_line);
@@ -186,7 +188,7 @@ fn own(status: &ServerStatus) -> String {
         })
         .collect();
     format!(
-        "{}store: {groups} groups, log {}, free disk {}\n{attachments}{memory}{scrub}{backup}{migrations}{sync}{certificates}{level}program: mailrook {}, process {}, up {uptime}",
+        "{}store: {groups} groups, log {}, free disk {}\n{attachments}{cold}{memory}{scrub}{backup}{migrations}{sync}{certificates}{level}program: mailrook {}, process {}, up {uptime}",
         status.queue.as_ref().map_or(String::new(), queue_lines),
         number("log_bytes"),
         number("disk_free_bytes"),
@@ -211,7 +213,8 @@ fn attachments_line(status: &ServerStatus) -> Option<String> {
     let stored = status.node["attachment_stored_bytes"].as_u64()?;
     let saved = size.checked_sub(stored).filter(|saved| *saved > 0)?;
     let [size, stored, saved] = [size, stored, saved].map(human_bytes);
-    Some(format!("attachments: {size} stored in {stored}, {saved} saved\n"))
+    let scope = if status.cold.is_some() { " (local and cold)" } else { "" };
+    Some(format!("attachments: {size} stored in {stored}{scope}, {saved} saved\n"))
 }
 
 /// Counts the migrations in each state.

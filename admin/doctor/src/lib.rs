@@ -16,6 +16,7 @@ mod capacity;
 mod certificate;
 mod certificate_names;
 mod client_records;
+mod cold;
 mod dane;
 mod dkim;
 mod dmarc;
@@ -59,6 +60,7 @@ use mailrook_types::{Domain, Timestamp};
 
 pub use certificate::renewed_before;
 pub use certificate_names::OrderedName;
+pub use cold::cold_findings;
 pub use dkim::{examine_key, find_conflicting_record, is_key_published};
 pub use loss_forecast::stopped_mail;
 pub use node::{

@@ -115,6 +115,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         notes.good("The server is ready.");
     }
     let mut findings = [notes.into_findings(), status.reported_problems.clone()].concat();
+    findings.extend(status.cold.as_deref().into_iter().flat_map(super::cold_findings));
     super::pair::drop_consequences_of_split(&mut findings);
     findings
 }

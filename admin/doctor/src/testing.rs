@@ -124,6 +124,7 @@ pub(super) fn status() -> ServerStatus {
         catch_ups: Vec::new(),
         memory: Vec::new(),
         backup: None,
+        cold: None,
         scrub: None,
         migrations: None,
         account_sync: None,

@@ -1,10 +1,11 @@
-//! Interfaces between the admin server and the services to which it passes requests: backups, folder
-//! restores, migrations, sessions and site settings. All fail with an [`AdminError`].
+//! Interfaces between the admin server and the services to which it passes requests: backups, the
+//! cold tier, folder restores, migrations, sessions and site settings. All fail with an [`AdminError`].
 //!
 //! *Architecture Invariant:* this crate handles no request, and knows neither the admin server nor
 //! the services, so that an edit of one does not rebuild the others.
 
 mod backup;
+mod cold;
 mod error;
 mod folder_restore;
 mod migration;
@@ -12,6 +13,7 @@ mod sessions;
 mod site_settings;
 
 pub use backup::BackupHost;
+pub use cold::ColdHost;
 pub use error::AdminError;
 pub use folder_restore::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 pub use migration::MigrationHost;

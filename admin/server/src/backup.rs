@@ -22,6 +22,8 @@ impl RequestHandler {
                 let started_afresh = repository.is_some();
                 return Ok(AdminReply::StartedAfresh { started_afresh, repository });
             }
+            AdminRequest::ColdStatus => return self.handle_cold(None).await,
+            AdminRequest::ColdRecall { cancel } => return self.handle_cold(Some(!cancel)).await,
             other => return Err(no_handler(&other)),
         };
         Ok(AdminReply::BackupRun { backup_run })

@@ -24,6 +24,7 @@ mod backup;
 mod bayes;
 mod browser_sessions;
 mod cluster;
+mod cold;
 mod delegation;
 mod deleted_mail;
 mod delimiters;

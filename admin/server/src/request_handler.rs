@@ -171,6 +171,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {
         None
     }
+    /// Returns the service of the cold tier; `None` once the store is closed.
+    fn cold(&self) -> Option<Arc<dyn mailrook_admin_host::ColdHost>> {
+        None
+    }
 }
 
 /// Interface to the cluster.

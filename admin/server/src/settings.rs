@@ -113,6 +113,14 @@ impl RequestHandler {
         if !refusals.is_empty() && !changes.is_empty() {
             return Err(refused(&format!("nothing was changed\n{}", refusals.join("\n"))));
         }
+        if let Some(to) = host.running_config().cold.to
+            && changes.iter().any(|change| change.name == "cold.to")
+            // The node's file may override the setting, and then nothing changes.
+            && !host.source().config(new).is_ok_and(|config| config.cold.to.as_ref() == Some(&to))
+            && let Some(cold) = self.host.cold()
+        {
+            crate::cold::check_location_is_unused(&cold.status().await)?;
+        }
         if !dry_run {
             let stored = StoredSettings::replace(&*self.directory, revision, new.clone()).await?;
             stored.ok_or_else(outdated)?;

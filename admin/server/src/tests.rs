@@ -79,6 +79,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         catch_ups: Vec::new(),
         memory: Vec::new(),
         backup: None,
+        cold: None,
         scrub: None,
         migrations: None,
         account_sync: None,

@@ -58,6 +58,8 @@ pub enum Subsystem {
     Certificate,
     /// Clocks of the nodes.
     Clock,
+    /// Attachments in the cold tier.
+    Cold,
     /// Settings that must agree on all nodes.
     Configuration,
     /// Free space, and corruption that the scrub finds.
@@ -87,13 +89,14 @@ pub enum Subsystem {
 
 impl Subsystem {
     /// All subsystems.
-    pub const ALL: [Subsystem; 18] = [
+    pub const ALL: [Subsystem; 19] = [
         Subsystem::Acme,
         Subsystem::Backend,
         Subsystem::Backup,
         Subsystem::Capacity,
         Subsystem::Certificate,
         Subsystem::Clock,
+        Subsystem::Cold,
         Subsystem::Configuration,
         Subsystem::Disk,
         Subsystem::Filter,
@@ -117,6 +120,7 @@ impl Subsystem {
             Subsystem::Capacity => "capacity",
             Subsystem::Certificate => "certificate",
             Subsystem::Clock => "clock",
+            Subsystem::Cold => "cold",
             Subsystem::Configuration => "configuration",
             Subsystem::Disk => "disk",
             Subsystem::Filter => "filter",

@@ -93,6 +93,7 @@ impl EarlyListeners {
             catch_ups: Vec::new(),
             memory: Vec::new(),
             backup: None,
+            cold: None,
             scrub: None,
             migrations: None,
             account_sync: None,

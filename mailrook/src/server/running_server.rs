@@ -240,6 +240,7 @@ impl RunningServer {
         self.verdicts.add_metrics(page);
         self.stall_log.add_figures(page, server.registry());
         self.backups.add_metrics(page);
+        self.cold.add_metrics(page);
         self.migrations.add_metrics(page);
         if let Some(sync) = self.ldap.sync() {
             sync.add_metrics(page);
@@ -577,6 +578,11 @@ impl ServerHost for RunningServer {
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {
         let is_open = self.store.read().is_some();
         is_open.then(|| Arc::clone(&self.backups) as _)
+    }
+
+    fn cold(&self) -> Option<Arc<dyn mailrook_admin_host::ColdHost>> {
+        let is_open = self.store.read().is_some();
+        is_open.then(|| Arc::clone(&self.cold) as _)
     }
 
     fn public_site(&self) -> Option<PublicSite> {

@@ -336,6 +336,28 @@ fn backup_failures_show_in_every_health_report() {
 
 #[test]
 #[ignore = "needs --long"]
+fn unmounted_cold_tier_shows_in_every_health_report() {
+    let mut cluster = Cluster::start(|folder| {
+        let key = mailrook_backup::Identity::generate().unwrap().recipient();
+        let (backup, cold) = (folder.join("backup"), folder.join("cold"));
+        format!("[backup]\nto = {backup:?}\nrecipients = [\"{key}\"]\n[cold]\nto = {cold:?}\n")
+    });
+    cluster.observer().done(&["backup", "create"]);
+    wait_until(TIMEOUT, "a report of every shard", || {
+        let status = cluster.observer().json(&["cold", "status", "--json"])?;
+        (status["is_complete"] == true).then_some(()).ok_or(status.to_string())
+    })
+    .unwrap();
+    cluster.break_each(&[Failure {
+        subsystem: "cold",
+        says: "The cold tier is unreachable",
+        cause: |cluster| fs::rename(cluster.path("cold"), cluster.path("aside")).unwrap(),
+        repair: |cluster| fs::rename(cluster.path("aside"), cluster.path("cold")).unwrap(),
+    }]);
+}
+
+#[test]
+#[ignore = "needs --long"]
 fn unwritable_word_index_shows_in_every_health_report() {
     Cluster::start(|_| String::new()).break_each(&[Failure {
         subsystem: "server",

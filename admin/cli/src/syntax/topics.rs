@@ -26,7 +26,7 @@ const TOPICS: &[(&str, &[Row])] = &[
     (
         "Backup and migration",
         &[
-            ("backup, restore", "Create and verify backups; restore from them"),
+            ("backup, restore, cold", "Back up; restore; old attachments in object storage"),
             ("import, export", "Copy an account's mail from or to Maildir and mbox"),
             ("migrate, backend", "Move accounts from, or proxy to, other servers"),
             ("namespace", "Keep another server's folder names"),

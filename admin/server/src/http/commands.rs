@@ -35,8 +35,15 @@ impl IntoResponse for JsonReply {
 }
 
 /// Read-only requests that local tools poll every few seconds.
-const POLLED: [&str; 6] =
-    ["health", "overview", "metric-history", "account-sync-poll", "backup-run", "migration-list"];
+const POLLED: [&str; 7] = [
+    "health",
+    "overview",
+    "metric-history",
+    "account-sync-poll",
+    "backup-run",
+    "cold-status",
+    "migration-list",
+];
 
 pub(super) async fn command(
     State(entry_point): EntryPoint,

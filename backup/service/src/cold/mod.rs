@@ -6,6 +6,7 @@ mod peers;
 mod probe;
 mod record;
 mod rounds;
+mod status;
 mod tier;
 
 use std::{
@@ -137,15 +138,6 @@ impl ColdService {
         }
         let change = |record: &mut TierRecord| record.is_recalling = is_recalling;
         Ok(TierRecord::update(tier.directory(), tier.backups.cluster, change).await?)
-    }
-
-    /// True from the start of a recall until it is cancelled, even once it is complete.
-    ///
-    /// # Errors
-    /// Fails if the directory is unavailable.
-    pub async fn is_recalling(&self) -> Result<bool, AdminError> {
-        let tier = self.tier();
-        Ok(TierRecord::read(tier.directory(), tier.backups.cluster).await?.is_recalling)
     }
 
     fn tier(&self) -> Arc<Tier> {

@@ -8,7 +8,10 @@ use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_cold::PackStore;
 use mailrook_control::{PeerCallError, fetch_leader_preference};
 use mailrook_kv::ReadView;
-use mailrook_mailbox::{ColdCommand, PackId, ShardCommand, cold::packs};
+use mailrook_mailbox::{
+    ColdCommand, PackId, ShardCommand,
+    cold::{PackState, packs},
+};
 use mailrook_store_api::{DirectoryCalls as _, Mailstore, meta::meta_list};
 use mailrook_tiering::{Interruption, ShardTiering, TierHost, TierPolicy, TierReport};
 use mailrook_types::{Feature, FeatureDisabled, NodeId, ShardId};
@@ -112,9 +115,11 @@ fn report_packs(tier: &Arc<Tier>, shard: ShardId) -> Option<()> {
     let group = group.filter(|_| tier.directory().has_reached(Feature::ColdTier))?;
     let leader = Arc::clone(&group);
     tier.wait(|_| async move { leader.read_barrier().await }).ok()?.ok()?;
-    let packs = group.read(packs).ok()?.ok()?.len() as u64;
-    let failure = "the shard has packs in the cold tier, but cold.to is not set: set it again, run \
-                   `mailrook cold recall`, and wait until no pack is left";
+    // The packs that a recall has emptied are not needed, and the operator may delete them.
+    let is_used = |state: &PackState| matches!(state, PackState::Stored { live_bytes: 1.., .. });
+    let packs = group.read(packs).ok()?.ok()?;
+    let packs = packs.iter().filter(|(_, state)| is_used(state)).count() as u64;
+    let failure = "the shard has packs in the cold tier, but cold.to is not set";
     let report = TierReport { packs, failure: Some(failure.to_owned()), ..TierReport::default() };
     let mut shards = tier.shards.lock();
     shards.remove(&shard);

@@ -93,6 +93,7 @@ impl RunningServer {
         let missing = self.foreign_passwords.users_missing_in_ldap();
         problems.extend(missing.map(|count| missing_ldap_users(host, count)));
         problems.extend(self.oauth_health.problems(host));
+        problems.extend(self.cold.problem(host));
         let transport = self.backend_transport.iter();
         let denials = transport.flat_map(BackendTransport::relay_denials);
         let denials = denials.filter(|denial| self.acceptors.backends.is_watched(&denial.backend));

@@ -51,7 +51,9 @@ impl RunningServer {
             configured => configured,
         };
         let own = self.health_report(&status);
-        let (queue, cluster, backup, unfinished, migrations, sync, upgrade, histories, reports) = futures::join!(
+        let is_tiered = self.config.read().cold.to.is_some();
+        let cold = async { Some(Box::new(self.cold().filter(|_| is_tiered)?.status().await)) };
+        let (queue, cluster, remote, unfinished, migrations, sync, upgrade, histories, reports) = futures::join!(
             async {
                 let cache = &self.health_metrics.queue;
                 if let Some(recent) = cache.recent().filter(|_| freshness == Freshness::Cached) {
@@ -69,7 +71,7 @@ impl RunningServer {
                 Some(overview)
             },
             async { Some(self.cluster()?.status().await) },
-            self.backups.status(freshness == Freshness::Cached),
+            futures::future::join(self.backups.status(freshness == Freshness::Cached), cold),
             async {
                 let client = &store.as_ref()?.looking;
                 let hostname = self.config.read().hostname.clone();
@@ -111,7 +113,8 @@ impl RunningServer {
             async { AbandonedHistory::list(&store.as_ref()?.looking).await.ok() },
             fetch_reports(store.as_ref()),
         );
-        (status.queue, status.backup, status.migrations) = (queue, backup, migrations);
+        (status.queue, status.migrations) = (queue, migrations);
+        (status.backup, status.cold) = remote;
         (status.account_sync, status.upgrade) = (sync, upgrade);
         match cluster {
             Some(Ok(cluster)) => {

@@ -26,6 +26,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("Web Push", "web_push_"),
     ("LDAP", "ldap_"),
     ("Backup", "backup_"),
+    ("Cold tier", "cold_"),
 ];
 
 /// Labels that a scrape may not show, because a new, idle node has no samples of the metric. The
@@ -61,6 +62,7 @@ fn tables_of_metrics_and_alerts_are_current() {
     let password = machines.data("password");
     fs::write(&password, "secret").unwrap();
     let backups = machines.data("backups");
+    let cold = machines.data("cold");
     let key = machines.data("backup.key");
     let node = &mut machines.nodes[0];
     let printed = node.done(&["backup", "key", key.to_str().unwrap()]);
@@ -73,9 +75,11 @@ fn tables_of_metrics_and_alerts_are_current() {
     node.configure(&format!(
         "[acme]\naccept_terms = true\ndirectory = \"https://{peer}/\"\n\
          [backup]\nto = \"{}\"\nrecipients = [\"{recipient}\"]\n\
+         [cold]\nto = \"{}\"\n\
          [ldap]\nurls = [\"ldap://{peer}\"]\npreset = \"openldap\"\nbase_dn = \"dc=test\"\n\
          bind_dn = \"cn=mail,dc=test\"\nbind_password_file = \"{}\"\n",
         backups.display(),
+        cold.display(),
         password.display(),
     ));
     // The ACME listener takes POP3's port instead of port 80.

@@ -25,11 +25,12 @@ use self::{requests::bodies, site::Site};
 use crate::access::permitted_operations;
 
 /// Operations that cannot succeed, because the test site lacks a cluster, DNS or such an object.
-const UNAVAILABLE: [&str; 12] = [
+const UNAVAILABLE: [&str; 13] = [
     "draft-try",
     "message/remove",
     "backend-show",
     "backup-run",
+    "cold-status",
     "metric-history",
     "migration-list",
     "move-list",

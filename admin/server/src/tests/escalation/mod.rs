@@ -43,7 +43,7 @@ const EXCLUDED: [(&str, &[&str]); 4] = [
     ),
     (
         "reads the state of a real cluster",
-        &["metric-history", "move-list", "move-pins", "move-show", "node-list"],
+        &["cold-status", "metric-history", "move-list", "move-pins", "move-show", "node-list"],
     ),
 ];
 
