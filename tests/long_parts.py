@@ -34,7 +34,7 @@ PARTS = {
     "black-box": Part(("tests/",), "long", "program clients extras"),
     "program": Part(("mailrook/",), "long", "program clients extras"),
     "webmail": Part((WEBMAIL,), "dev", "program clients"),
-    "simulation": Part(("store/control/",), "long", ""),
+    "simulation": Part(("store/control/", "store/tiering/"), "long", ""),
     "failover": Part(("store/client/", "store/cluster/", "store/formation/"), "long", ""),
     "crates": Part(("",), "long", "clients"),
 }

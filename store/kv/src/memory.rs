@@ -27,6 +27,12 @@ impl MemoryStore {
     }
 }
 
+impl From<MemorySnapshot> for MemoryStore {
+    fn from(snapshot: MemorySnapshot) -> MemoryStore {
+        MemoryStore { pairs: Mutex::new(snapshot.0) }
+    }
+}
+
 impl MemorySnapshot {
     /// Iterates over all key-value pairs, to compare two stores.
     pub fn pairs(&self) -> impl Iterator<Item = (KeySpace, &[u8], &[u8])> {

@@ -31,6 +31,7 @@ impl Inventory {
         }
         let (records, usage) = round.read(|view| Ok((packs(view)?, attachment_usage(view)?)))?;
         self.packs = records;
+        self.packs.sort_unstable_by_key(|(pack, _)| *pack);
         self.timer.start(round.now_ms(), round.scrub_interval_ms().min(AGE_MS_MAX));
         let sizes = self.packs.iter().map(|(_, state)| match *state {
             PackState::Uploading => (0, 0),

@@ -9,15 +9,15 @@ use mailrook_store_api::{
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount},
     shard::{
         AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
-        BodySource, JobEdit, JobSelection, MailboxChangeCursor, MailboxRef, MaildropLockAction,
-        MaildropLockCommand, MaildropLockHolder, NewMailbox, NewMessage, QueueCommand, QuotaLimit,
-        Retention, RetentionOperation, RetentionQuery, ShardAnswer, ShardCommand, ShardQuery,
-        ShardReply,
+        BodySource, ColdCommand, JobEdit, JobSelection, MailboxChangeCursor, MailboxRef,
+        MaildropLockAction, MaildropLockCommand, MaildropLockHolder, NewMailbox, NewMessage,
+        PackId, PackedPart, PartKey, QueueCommand, QuotaLimit, RecalledPart, Retention,
+        RetentionOperation, RetentionQuery, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
     },
 };
 use mailrook_types::{
     AccountId, Address, DeliveryJobId, Domain, Flags, MailboxId, MailboxName, ModSeq, OperationId,
-    QueuedMessageId, StoreClientId, SystemFlags, Timestamp, Uid, UidSet,
+    QueuedMessageId, ShardId, StoreClientId, SystemFlags, Timestamp, Uid, UidSet,
 };
 
 use crate::Target;
@@ -94,6 +94,10 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let uids = UidSet::from_range(Uid::MIN..=Uid::MIN);
     let domain = Domain::parse("example.test").expect("a domain");
     let address = Address::parse("user@example.test").expect("an address");
+    let pack = PackId { cluster: 1, shard: ShardId(1), number: 1 };
+    let cold = |command| ShardCommand::Cold(command).encode();
+    let key = PartKey([2; 32]);
+    let parts = vec![PackedPart { digest: [1; 32], written_ms: 1, from: None, offset: 9, key }];
     vec![
         account(
             1,
@@ -152,6 +156,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             query: RetentionQuery::Messages { uids: uids.clone(), limit: 100 },
         }
         .encode(),
+        cold(ColdCommand::Begin(pack)),
+        cold(ColdCommand::Commit { pack, len: 99, parts }),
+        cold(ColdCommand::SetLost { pack, is_lost: true }),
+        cold(ColdCommand::Recall(vec![RecalledPart(b"part".to_vec())])),
+        cold(ColdCommand::Retire(pack)),
+        cold(ColdCommand::Forget(pack)),
         ShardCommand::Tick.encode(),
         ShardCommand::SkipNumbers.encode(),
         ShardCommand::FreeBodies(Some(Timestamp(5))).encode(),
