@@ -282,8 +282,8 @@ impl<'s> FetchedMessage<'s> {
     /// Decoded size of a base64 part, if the details have it.
     pub(super) fn stored_size(&self, part: &[NonZeroU32]) -> Option<u64> {
         let start = self.part(part).ok()?.filter(|_| !part.is_empty())?.body().start;
-        let mut sizes = DetailSummary::of(self.stored_detail).part_sizes();
-        sizes.find(|(at, _)| *at as usize == start).map(|(_, size)| size)
+        let summary = DetailSummary::of(self.stored_detail);
+        summary.part_sizes().find(|(at, _)| *at as usize == start).map(|(_, size)| size)
     }
 
     /// Converts a range from the stored structure to a message range.
