@@ -29,6 +29,8 @@ impl Inventory {
         if self.timer.is_running(round.now_ms()) {
             return Ok(());
         }
+        // Old totals could tell a recall that nothing is cold.
+        report.has_totals = false;
         let (records, usage) = round.read(|view| Ok((packs(view)?, attachment_usage(view)?)))?;
         self.packs = records;
         self.packs.sort_unstable_by_key(|(pack, _)| *pack);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// State of one shard's part of the cold tier.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierReport {
-    /// False until the shard's records have been read, while the totals are still 0.
+    /// True if the last read of the shard's records has succeeded, so the totals are current.
     pub has_totals: bool,
     /// True if the last round knew of a recall.
     pub is_recalling: bool,

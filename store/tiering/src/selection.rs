@@ -1,7 +1,7 @@
 //! Selection of the parts that move to the tier.
 //!
 //! A pass walks over all messages before it moves anything, since the last one may pin a part of the
-//! first. A message that arrives later rewrites its old parts, so they are no longer due.
+//! first. A message that arrives later rewrites those that are a day old, so they are no longer due.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -60,7 +60,7 @@ pub fn run(tier: &Arc<Tier>) {
             let round = policy(tier).map(|policy| is_due |= state.run_round(&host, &policy));
             let mut report = state.report().clone();
             report.waiting = round.err().map(|reason| reason.to_string()).or(report.waiting);
-            tier.shards.lock().insert(shard, report);
+            tier.shards.lock().insert(shard, (term, report));
         }
         pacer.charge_thread();
         if !tier.sleep(if is_due { Duration::ZERO } else { ROUND_EVERY }) {
@@ -101,7 +101,7 @@ fn watch_without_tier(tier: &Arc<Tier>) {
     loop {
         let mut led = led_shards(tier);
         led.retain(|&(shard, term)| {
-            checked.contains(&(shard, term)) || report_packs(tier, shard).is_some()
+            checked.contains(&(shard, term)) || report_packs(tier, shard, term).is_some()
         });
         checked = led;
         if !tier.sleep(UNSET_EVERY) {
@@ -110,7 +110,7 @@ fn watch_without_tier(tier: &Arc<Tier>) {
     }
 }
 
-fn report_packs(tier: &Arc<Tier>, shard: ShardId) -> Option<()> {
+fn report_packs(tier: &Arc<Tier>, shard: ShardId, term: u64) -> Option<()> {
     let group = tier.backups.replicas.node.group(shard);
     let group = group.filter(|_| tier.directory().has_reached(Feature::ColdTier))?;
     let leader = Arc::clone(&group);
@@ -123,7 +123,7 @@ fn report_packs(tier: &Arc<Tier>, shard: ShardId) -> Option<()> {
     let report = TierReport { packs, failure: Some(failure.to_owned()), ..TierReport::default() };
     let mut shards = tier.shards.lock();
     shards.remove(&shard);
-    shards.extend((packs > 0).then_some((shard, report)));
+    shards.extend((packs > 0).then_some((shard, (term, report))));
     Some(())
 }
 

@@ -25,7 +25,8 @@ pub struct Tier {
     pub config: ColdConfig,
     pub store: Arc<ColdStore>,
     pub probe: Mutex<ProbeState>,
-    pub shards: Mutex<BTreeMap<ShardId, TierReport>>,
+    /// Last report of each shard, with the term in which it was made.
+    pub shards: Mutex<BTreeMap<ShardId, (u64, TierReport)>>,
     pub checks: Arc<Semaphore>,
     /// Held while the backup repository is asked to confirm a deletion.
     pub confirming: Arc<Semaphore>,
@@ -91,7 +92,7 @@ impl Tier {
     pub fn report(&self) -> NodeTierReport {
         let reader = self.directory().cold();
         let (totals, mut shards) = (reader.totals(), self.shards.lock().clone());
-        shards.retain(|shard, _| self.led_term(*shard).is_some());
+        shards.retain(|shard, (term, _)| self.led_term(*shard) == Some(*term));
         let probe = self.probe.lock();
         NodeTierReport {
             to: self.config.to.clone(),
@@ -100,7 +101,7 @@ impl Tier {
             read_bytes: totals.bytes,
             read_failures: totals.failures,
             last_read_failure: reader.last_failure().map(|last| (last.at, last.error.to_string())),
-            shards,
+            shards: shards.into_iter().map(|(shard, (_, report))| (shard, report)).collect(),
             unknown_directories: probe.unknown_directories.clone(),
         }
     }

@@ -11,6 +11,7 @@ use crate::{
 
 const PACK: PackId = PackId { cluster: 1, shard: ShardId(2), number: 3 };
 const OTHER: PackId = PackId { number: 4, ..PACK };
+const THIRD: PackId = PackId { number: 5, ..PACK };
 const KEY: PartKey = PartKey([9; 32]);
 
 fn world_with_parts() -> World {
@@ -98,6 +99,7 @@ fn new_reference_and_repair_make_a_cold_part_local() {
     let mut world = world_with_parts();
     let outdated = commit(&world, OTHER);
     move_parts(&mut world);
+    let rewrite = commit(&world, THIRD);
     assert_eq!(is_local(&world), [false, false]);
     world.append_chunk(2, split_chunk(&["one"]));
     assert_eq!(is_local(&world), [true, false]);
@@ -110,9 +112,11 @@ fn new_reference_and_repair_make_a_cold_part_local() {
     let _refused = world.change(AccountOperation::Append(batch));
     assert_eq!(is_local(&world), [true, true]);
 
-    apply(&mut world, &ColdCommand::Begin(OTHER));
-    apply(&mut world, &outdated);
-    assert_eq!(is_local(&world), [true, true]);
+    for (pack, late) in [(OTHER, outdated), (THIRD, rewrite)] {
+        apply(&mut world, &ColdCommand::Begin(pack));
+        apply(&mut world, &late);
+        assert_eq!(is_local(&world), [true, true]);
+    }
 }
 
 #[test]

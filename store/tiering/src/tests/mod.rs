@@ -100,6 +100,22 @@ fn damaged_local_part_stays_and_the_others_move() {
 }
 
 #[test]
+fn lost_pack_is_forgotten_once_its_mail_is_deleted() {
+    let world = with_old_mail(&[4_000]);
+    run_until_idle(&world, 0);
+    world.lock().files.clear();
+    world.lock().advance(DAY_MS);
+    run_until_idle(&world, 0);
+    assert_eq!(report(&world, 0).lost_packs, 1);
+
+    world.lock().expunge();
+    // The second day frees the body, whenever the message was purged.
+    (0..2).for_each(|_| world.lock().advance(DAY_MS));
+    settle(&world);
+    assert_eq!(report(&world, 0), TierReport { has_totals: true, ..TierReport::default() });
+}
+
+#[test]
 fn recall_waits_for_space_and_deletion_survives_a_clock_that_is_set_back() {
     let world = with_old_mail(&[400_000]);
     world.lock().policy.pack_bytes = 1 << 20;
