@@ -72,6 +72,7 @@ impl RequestHandler {
             let to = targets.for_one(record.shard);
             wanted.entry(to).or_default().push(record);
         }
+        self.check_room_for_cold_bytes(&wanted).await?;
         let mut asked = Vec::new();
         for (to, records) in wanted {
             asked.extend(match dry_run {
@@ -81,6 +82,43 @@ impl RequestHandler {
         }
         asked.sort_by(|a, b| a.user.cmp(&b.user));
         Ok(AdminReply::MovesAsked { asked })
+    }
+
+    /// Refuses moves whose cold attachments, which become local, may fill a target's disk.
+    async fn check_room_for_cold_bytes(
+        &self,
+        wanted: &BTreeMap<ShardId, Vec<AccountRecord>>,
+    ) -> Result<(), AdminError> {
+        let config = self.host.site_settings().map(|host| host.running_config());
+        let is_on = config.is_some_and(|config| config.cold.to.is_some());
+        let Some(cold) = self.host.cold().filter(|_| is_on) else {
+            return Ok(());
+        };
+        let (cold_bytes, status) = (cold.status().await.cold_bytes, self.cluster_status().await?);
+        let mut added = BTreeMap::<&String, u64>::new();
+        for (to, records) in wanted {
+            let moving = records.iter().filter(|record| record.shard != *to).cloned().collect();
+            // The move that corrects a recovered directory has no size, and copies nothing.
+            let limit = SIZE_TIMEOUT * records.len() as u32;
+            let sized = timeout(limit, self.would_move(moving, *to)).await;
+            let bytes: u64 = sized.iter().flatten().flatten().map(|one| one.bytes).sum();
+            let group = status.groups.iter().find(|group| group.shard == to.0);
+            for voter in group.iter().flat_map(|group| &group.voters) {
+                *added.entry(voter).or_default() += bytes;
+            }
+        }
+        for node in &status.nodes {
+            let bytes = added.get(&node.name).map_or(0, |bytes| cold_bytes.min(*bytes));
+            // The Raft log and the database may each hold a copy.
+            if node.disk_free_bytes.is_some_and(|free| bytes > free / 2) {
+                return Err(AdminError::Refused(format!(
+                    "a move makes cold attachments local, and these may need over half of the free \
+                     space on {}: move fewer accounts, or choose another shard",
+                    node.name
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the eligible target shards with their account counts.
