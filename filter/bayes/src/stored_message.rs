@@ -3,20 +3,15 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
-    time::Duration,
 };
 
-use mailrook_store_api::{BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError};
+use mailrook_store_api::{BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError, TierWait};
 use mailrook_types::{AccountId, BlobHash, MailboxId, TrainingLabel, Uid, UidSet};
-use tokio::time::timeout;
 
 use crate::{MessageTokens, TrainingVerdict, VerdictSource};
 
 /// Messages per read of details.
 const DETAILS_PAGE: u32 = 100;
-
-/// Time that a read gets before and after the store has shown that it responds.
-const READ_TIME: Duration = Duration::from_secs(2);
 
 /// Place of a message in its account. EMAILIDs would survive a move, but a lookup by EMAILID makes
 /// the store index the whole account.
@@ -59,28 +54,14 @@ impl StoredMessage {
         store: &dyn Mailstore,
         account: AccountId,
     ) -> Result<Option<(Arc<[u8]>, MessageTokens)>, StoreError> {
-        let mut read = store.read_body(account, self.body, 0, self.read_size);
-        let mut result = timeout(READ_TIME, &mut read).await;
-        if result.is_err() {
-            // The header is never cold, so this waits for the store alone.
-            result = match store.read_body(account, self.body, 0, 1).await {
-                Ok(_) => timeout(READ_TIME, read).await,
-                failed => Ok(failed),
-            };
-        }
-        let Ok(result) = result else {
-            return Ok(None);
-        };
-        match result {
+        match store.read_body_with(account, self.body, 0..self.read_size, TierWait::Brief).await {
             Ok(body) if body.is_empty() => Ok(None),
             Ok(body) => {
                 let content = Arc::<[u8]>::from(&body[..]);
                 let tokens = tokenize(Arc::clone(&content)).await?;
                 Ok(Some((content, tokens)))
             }
-            Err(StoreError::Unavailable(cause)) if cause != StoreError::COLD_TIER => {
-                Err(StoreError::Unavailable(cause))
-            }
+            Err(error @ StoreError::Unavailable(_)) if !error.is_tier_failure() => Err(error),
             Err(error) => {
                 tracing::debug!(%error, %account, "skipping an unreadable message in training");
                 Ok(None)

@@ -178,7 +178,7 @@ pub(crate) fn store_error_reply(error: &StoreError) -> TaggedResponse {
         StoreError::Unavailable(cause) if cause == StoreError::OVERLOADED => {
             TaggedResponse::no(StoreError::OVERLOADED).with_code(ImapResponseCode::Unavailable)
         }
-        StoreError::Unavailable(cause) if cause == StoreError::COLD_TIER => {
+        error if error.is_tier_failure() => {
             TaggedResponse::no(StoreError::COLD_TIER).with_code(ImapResponseCode::Unavailable)
         }
         StoreError::Unavailable(_) => {

@@ -96,11 +96,9 @@ impl StoredBody<'_> {
             let read = self.read_ahead.read(&*self.context.store, account, hash, range.clone());
             match read.await {
                 Ok(bytes) if bytes.len() < range.len() => return Err(self.truncated_error()),
-                // Failover is quick, so a retry can hide the failure from the client. An outage of
-                // the cold tier is not.
-                Err(StoreError::Unavailable(cause))
-                    if begun.elapsed() < retry_timeout && cause != StoreError::COLD_TIER =>
-                {
+                Err(error) if error.is_tier_failure() => return Err(error),
+                // Failover is quick, so a retry can hide the failure from the client.
+                Err(StoreError::Unavailable(cause)) if begun.elapsed() < retry_timeout => {
                     tracing::debug!(
                         cause,
                         "the store is unavailable while sending a message; retrying the read"

@@ -43,6 +43,11 @@ impl StoreError {
 
     /// Text of [`StoreError::Unavailable`] for a read that needs the cold tier. It is meant for users.
     pub const COLD_TIER: &'static str = "old attachments cannot be read right now, try again later";
+
+    /// True if a read has failed for want of the cold tier.
+    pub fn is_tier_failure(&self) -> bool {
+        matches!(self, StoreError::Unavailable(cause) if cause == StoreError::COLD_TIER)
+    }
 }
 
 impl From<OutOfMemory> for StoreError {

@@ -55,7 +55,7 @@ pub use mail_queue::{EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessag
 pub use mailstore::{
     AccountWatch, AppendRequest, BODY_READ_MAX, DeliveryRequest, MailboxRecipient,
     MaildropLockOutcome, Mailstore, MessageLocation, PreparedActions, RestoreRequest,
-    RestoredMessage, default_mailboxes,
+    RestoredMessage, TierWait, default_mailboxes,
 };
 pub use operation_fingerprint::OperationFingerprint;
 pub use operation_sequence::{OperationTracker, StartedOperation};

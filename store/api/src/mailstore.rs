@@ -1,6 +1,6 @@
 //! Access to the accounts' mail.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -25,6 +25,17 @@ use crate::{
     PreparedMessage, Readback, SearchIndex, StoreError, StoreFuture, TransmissionBegin,
     WordMatches,
 };
+
+/// Time that a read of cold bytes waits before it fails with [`StoreError::COLD_TIER`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TierWait {
+    /// A client waits for the bytes.
+    Full,
+    /// The read is optional, and fails as soon as the tier stalls.
+    Brief,
+    /// The read fails without a request to the tier.
+    Never,
+}
 
 /// Mail of all accounts of the cluster. A change is committed when its call returns; a read
 /// reflects everything that was committed before the call.
@@ -147,16 +158,15 @@ pub trait Mailstore: Send + Sync + 'static {
         end: u32,
     ) -> StoreFuture<'_, Bytes>;
 
-    /// Like [`Mailstore::read_body`], for bytes that are not needed yet. Fails sooner if the cold tier
-    /// is stalled.
-    fn read_body_ahead(
+    /// Like [`Mailstore::read_body`], with a choice of how long to wait for the cold tier.
+    fn read_body_with(
         &self,
         account: AccountId,
         hash: BlobHash,
-        start: u32,
-        end: u32,
+        range: Range<u32>,
+        _wait: TierWait,
     ) -> StoreFuture<'_, Bytes> {
-        self.read_body(account, hash, start, end)
+        self.read_body(account, hash, range.start, range.end)
     }
 
     /// Returns a prefetcher for one download; `None` if the store cannot prefetch.

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_mailbox::{LoadedChunk, load_body_range};
-use mailrook_store_api::{BodyPrefetcher, decode_body_range};
+use mailrook_store_api::{BodyPrefetcher, TierWait, decode_body_range};
 use mailrook_types::{AccountId, ShardId};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -34,7 +34,7 @@ use self::disk_slots::{AccountSlots, ReadTimer};
 use crate::{
     StoreClient,
     body_reads::BodyRange,
-    group_client::cold_reads::{ReadPurpose, has_cold_parts},
+    group_client::cold_reads::{fill_cold_parts, has_cold_parts},
     read_offload::{start, with_follower_timeout},
 };
 
@@ -190,8 +190,8 @@ impl Batch {
         self.awaits_tier.store(true, Ordering::Relaxed);
         self.is_tier_bound.store(true, Ordering::Relaxed);
         let chunks = Vec::from_iter(stored.iter_mut().flatten().flatten());
-        let groups = &self.client.inner.groups;
-        if groups.fill_cold_parts(self.account, ReadPurpose::ReadAhead, chunks).await.is_err() {
+        let cold = self.client.cold().for_unconfirmed_locations();
+        if fill_cold_parts(&cold, self.account, TierWait::Brief, chunks).await.is_err() {
             self.is_tier_bound.store(false, Ordering::Relaxed);
             for range in stored {
                 range.take_if(|chunks| has_cold_parts(chunks));

@@ -6,14 +6,14 @@ use std::ops::Range;
 use bytes::Bytes;
 use mailrook_kv::{KvError, ReadView};
 use mailrook_mailbox::{BodyChunk, LoadedChunk, ShardAnswer, load_body_range, shard_query};
-use mailrook_store_api::{BODY_READ_MAX, StoreError, decode_body_range};
+use mailrook_store_api::{BODY_READ_MAX, StoreError, TierWait, decode_body_range};
 use mailrook_types::{AccountId, BlobHash, Feature, ShardId};
 
 use crate::{
     StoreClient,
     group_client::{
         answer_shard_query,
-        cold_reads::{ReadPurpose, has_cold_parts},
+        cold_reads::{fill_cold_parts, has_cold_parts},
     },
     wire::{self, StoreRequestKind},
 };
@@ -29,7 +29,7 @@ impl StoreClient {
         hash: BlobHash,
         start: u32,
         end: u32,
-        purpose: ReadPurpose,
+        wait: TierWait,
     ) -> Result<Bytes, StoreError> {
         let end = end.min(start.saturating_add(BODY_READ_MAX));
         if start >= end {
@@ -38,18 +38,18 @@ impl StoreClient {
         let missing = || StoreError::Internal(format!("body {hash} does not exist"));
         let wanted = (hash, start..end);
         let mut shard = self.shard_of(account).await?.ok_or_else(missing)?;
-        let mut chunks = self.load_chunks(account, purpose, shard, &wanted).await?;
+        let mut chunks = self.load_chunks(account, wait, shard, &wanted).await?;
         if chunks.is_none() {
             // Bodies belong to no account, so the shard cannot report that the account has moved.
             self.wait_for_moved_account(account, &mut self.begin_move_wait()).await?;
             shard = self.shard_of(account).await?.ok_or_else(missing)?;
-            chunks = self.load_chunks(account, purpose, shard, &wanted).await?;
+            chunks = self.load_chunks(account, wait, shard, &wanted).await?;
         }
         if chunks.is_none()
             && let Some(before) = self.inner.placement.previous_shard(account)
         {
             // The message was removed while it was read, before the account moved.
-            chunks = self.load_chunks(account, purpose, before, &wanted).await?;
+            chunks = self.load_chunks(account, wait, before, &wanted).await?;
         }
         let chunks = chunks.ok_or_else(missing)?;
         let bytes = chunks.iter().map(LoadedChunk::stored_len).sum();
@@ -62,7 +62,7 @@ impl StoreClient {
     async fn load_chunks(
         &self,
         account: AccountId,
-        purpose: ReadPurpose,
+        wait: TierWait,
         shard: ShardId,
         wanted: &BodyRange,
     ) -> Result<Option<Vec<LoadedChunk>>, StoreError> {
@@ -74,8 +74,9 @@ impl StoreClient {
             if !has_cold_parts(&chunks) {
                 return Ok(Some(chunks));
             }
-            let all = Vec::from_iter(&mut chunks);
-            let filled = Box::pin(groups.fill_cold_parts(account, purpose, all)).await;
+            let (cold, all) =
+                (groups.cold.for_unconfirmed_locations(), Vec::from_iter(&mut chunks));
+            let filled = Box::pin(fill_cold_parts(&cold, account, wait, all)).await;
             match filled {
                 Ok(()) => return Ok(Some(chunks)),
                 // The replica may not know yet that a part has left this pack.
@@ -84,13 +85,13 @@ impl StoreClient {
             }
         }
         // Boxed, so that a local read does not carry this state.
-        Box::pin(self.load_from_leader(account, purpose, shard, wanted.clone())).await
+        Box::pin(self.load_from_leader(account, wait, shard, wanted.clone())).await
     }
 
     async fn load_from_leader(
         &self,
         account: AccountId,
-        purpose: ReadPurpose,
+        wait: TierWait,
         shard: ShardId,
         (hash, range): BodyRange,
     ) -> Result<Option<Vec<LoadedChunk>>, StoreError> {
@@ -105,7 +106,7 @@ impl StoreClient {
         let there = || wire::encode_request(shard, StoreRequestKind::Query, &query.encode());
         let answer = groups.query_leader(shard, here, there, ShardAnswer::decode).await?;
         if let ShardAnswer::ColdChunks(mut chunks) = answer {
-            groups.fill_cold_parts(account, purpose, Vec::from_iter(&mut chunks)).await?;
+            fill_cold_parts(&groups.cold, account, wait, Vec::from_iter(&mut chunks)).await?;
             return Ok(Some(chunks));
         }
         let chunks = call.decoder.decode(answer)?;

@@ -1,5 +1,7 @@
 //! [`Mailstore`] of the client: operations on one account.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_mailbox::{
@@ -13,13 +15,12 @@ use mailrook_store_api::{
     AccountWatch, AdoptionRequest, AppendRequest, AttachmentTexts, BodyPrefetcher, BulkPool,
     DeliveryRequest, MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint,
     OperationTracker, PreparedActions, Readback, RestoreRequest, SearchIndex, StoreError,
-    StoreFuture, WordMatches, budget::MemoryPool,
+    StoreFuture, TierWait, WordMatches, budget::MemoryPool,
 };
 use mailrook_types::{AccountId, BlobHash, Call, Feature, MessageId, OperationId, UidSet};
 
 use crate::{
-    StoreClient, account_load::answer_bytes, body_prefetch::Download,
-    group_client::cold_reads::ReadPurpose, upload::StoredMessageParts,
+    StoreClient, account_load::answer_bytes, body_prefetch::Download, upload::StoredMessageParts,
 };
 
 /// Maximum attempts per command. After each refusal, the client supplies the missing body or
@@ -460,19 +461,18 @@ impl Mailstore for StoreClient {
         start: u32,
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
-        self.count_body_read();
-        self.body_now(account, hash, start, end, ReadPurpose::Demand).boxed()
+        self.read_body_with(account, hash, start..end, TierWait::Full)
     }
 
-    fn read_body_ahead(
+    fn read_body_with(
         &self,
         account: AccountId,
         hash: BlobHash,
-        start: u32,
-        end: u32,
+        range: Range<u32>,
+        wait: TierWait,
     ) -> StoreFuture<'_, Bytes> {
         self.count_body_read();
-        self.body_now(account, hash, start, end, ReadPurpose::ReadAhead).boxed()
+        self.body_now(account, hash, range.start, range.end, wait).boxed()
     }
 
     fn body_prefetcher(&self, account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {

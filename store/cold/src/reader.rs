@@ -41,6 +41,7 @@ const SUSPECTS_MAX: usize = 64;
 pub struct ColdReader {
     slots: FairQueue<Option<AccountId>>,
     state: Arc<Mutex<ReaderState>>,
+    is_unconfirmed: bool,
 }
 
 /// Counters of a [`ColdReader`].
@@ -76,11 +77,17 @@ struct ReaderState {
 
 impl Default for ColdReader {
     fn default() -> ColdReader {
-        ColdReader { slots: FairQueue::new(SLOTS), state: Arc::default() }
+        ColdReader { slots: FairQueue::new(SLOTS), state: Arc::default(), is_unconfirmed: false }
     }
 }
 
 impl ColdReader {
+    /// Returns a clone for locations that may be stale. It does not report a missing or wrong pack, so
+    /// its caller must then read again with the leader's location.
+    pub fn for_unconfirmed_locations(&self) -> ColdReader {
+        ColdReader { is_unconfirmed: true, ..self.clone() }
+    }
+
     /// Sets the storage for later reads.
     pub fn set_store(&self, store: Option<Arc<dyn PackStore>>) {
         self.state.lock().store = store;
@@ -207,6 +214,9 @@ impl ColdReader {
     }
 
     fn record(&self, error: &TierError) {
+        if self.is_unconfirmed && error.pack().is_some() {
+            return;
+        }
         let state = &mut *self.state.lock();
         if state.failure.as_ref().is_none_or(|last| last.at.0 + 60_000 < Timestamp::now().0) {
             tracing::warn!(%error, "cannot read from the cold tier");

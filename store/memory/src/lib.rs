@@ -39,8 +39,8 @@ use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, BodyPrefetcher, BulkPool, DeliveryRequest,
     DetailSummary, MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint,
     OperationTracker, ParsedMessageDetail, PreparedActions, PreparedMessage, RestoreRequest,
-    RestoredMessage, SearchIndex, SharedTables, StoreError, StoreFuture, TransmissionBegin,
-    budget::MemoryPool, copy_body_range,
+    RestoredMessage, SearchIndex, SharedTables, StoreError, StoreFuture, TierWait,
+    TransmissionBegin, budget::MemoryPool, copy_body_range,
 };
 use mailrook_types::{
     AccountId, BlobHash, Feature, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
@@ -173,7 +173,7 @@ impl MemoryCluster {
     }
 
     /// Makes reads that overlap this range of any body fail after `delay`, as if it were cold and the
-    /// tier down.
+    /// tier down. Only [`TierWait::Full`] waits.
     pub fn set_tier_outage(&self, range: Range<u32>, delay: Duration) {
         *self.0.tier_outage.lock() = (range, delay);
     }
@@ -605,8 +605,11 @@ impl BodyPrefetcher for MemoryCluster {
         ranges: Vec<(BlobHash, Range<u32>)>,
     ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
         self.0.body_reads.fetch_add(1, Ordering::Relaxed);
-        let read =
-            |(hash, range): (_, Range<u32>)| self.body_now(hash, range.start, range.end).ok();
+        let cold = self.0.tier_outage.lock().0.clone();
+        let read = |(hash, Range { start, end }): (_, Range<u32>)| {
+            let is_local = start.max(cold.start) >= end.min(cold.end);
+            is_local.then(|| self.body_now(hash, start, end).ok())?
+        };
         Some(futures::future::ready(ranges.into_iter().map_while(read).collect()).boxed())
     }
 }
@@ -710,14 +713,25 @@ impl Mailstore for MemoryCluster {
 
     fn read_body(
         &self,
-        _account: AccountId,
+        account: AccountId,
         hash: BlobHash,
         start: u32,
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
+        self.read_body_with(account, hash, start..end, TierWait::Full)
+    }
+
+    fn read_body_with(
+        &self,
+        _account: AccountId,
+        hash: BlobHash,
+        Range { start, end }: Range<u32>,
+        wait: TierWait,
+    ) -> StoreFuture<'_, Bytes> {
         self.0.body_reads.fetch_add(1, Ordering::Relaxed);
         let (cold, delay) = self.0.tier_outage.lock().clone();
         if start.max(cold.start) < end.min(cold.end) {
+            let delay = if wait == TierWait::Full { delay } else { Duration::ZERO };
             let error = StoreError::Unavailable(StoreError::COLD_TIER.to_owned());
             return tokio::time::sleep(delay).map(|()| Err(error)).boxed();
         }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join};
 use mailrook_budget::{MemoryPool, MemoryUse, Reservation, ResourceOwner};
 use mailrook_shard::BodyChunk;
-use mailrook_store_api::{Mailstore, StoreError};
+use mailrook_store_api::{Mailstore, StoreError, TierWait};
 use mailrook_types::{AccountId, BlobHash};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -153,7 +153,7 @@ impl BodyReadAhead {
         let slots = slots.and_then(|mut slots| slots.split(wanted.len()));
         let ahead = join_all(wanted.into_iter().map(|(hash, range)| async move {
             let start = range.start;
-            let bytes = store.read_body_ahead(account, hash, start, range.end).await;
+            let bytes = store.read_body_with(account, hash, range, TierWait::Brief).await;
             bytes.ok().map(|bytes| Piece { hash, start, bytes })
         }));
         // The slots are freed with their reads: `read` may wait much longer for the cold tier.

@@ -135,6 +135,7 @@ pub(crate) async fn send(
         threads: HashMap::new(),
         planned_bodies: None,
         problem: None,
+        withheld: UidSet::default(),
     };
     let fetched = fetcher.run(&uids, pipeline, &bodies).await;
     let (out, problem) = (fetcher.out, fetcher.problem);
@@ -288,6 +289,8 @@ struct Fetcher<'s> {
     planned_bodies: Option<&'s BodyReadAhead>,
     /// Error response to send instead of OK when the command completes.
     problem: Option<TaggedResponse>,
+    /// Messages of the current batch that were not sent, because the cold tier has failed.
+    withheld: UidSet,
 }
 
 impl<'s> Fetcher<'s> {
@@ -465,7 +468,13 @@ impl<'s> Fetcher<'s> {
             self.read_threads(&entries).await?;
         }
         let stored = marked.as_ref().map(|write| &write.result);
-        let found = self.print(page.details, &entries, stored).await?;
+        let found = self.print(page.details, &entries, stored).await;
+        let withheld = std::mem::take(&mut self.withheld);
+        let unsent = stored.map(|stored| stored.changed.intersection(&withheld));
+        if let Some(unsent) = unsent.filter(|unsent| !unsent.is_empty()) {
+            self.unmark_seen(unsent).await;
+        }
+        let found = found?;
         // Record the change only if the new flags have been sent to the client.
         if let Some(mut write) = marked.filter(|_| self.problem.is_none()) {
             self.selected.own_changes.push(write.result.modseq);
@@ -608,6 +617,16 @@ impl<'s> Fetcher<'s> {
         Ok(Some(write))
     }
 
+    /// Removes `\Seen` again. Otherwise a client that downloads unseen mail would never retry.
+    async fn unmark_seen(&mut self, uids: UidSet) {
+        let (mailbox, seen) = (self.selected.id, Flags::system(SystemFlags::SEEN));
+        let change = account_operation::store_flags(mailbox, uids, None, FlagUpdate::Remove, seen);
+        let write = self.selected.write_flags(self.store, self.account, change, UidSet::default());
+        if let Err(error) = write.await {
+            tracing::warn!(?error, "cannot mark unsent messages as unseen");
+        }
+    }
+
     /// Announces new keywords to the client before the first message that has them.
     #[inline]
     fn send_new_keywords(&mut self, flags: &Flags) {
@@ -697,17 +716,31 @@ impl<'s> Fetcher<'s> {
             problem: &mut self.problem,
             start,
         };
+        let mut tier_failure = None;
         for item in &self.plan.fetch.items {
-            if let Err(failure) = printer.print(item).await {
-                let is_prompt = begun.is_some_and(|begun| begun.elapsed() < TIER_HANG_TIME);
-                return match is_prompt && item::is_tier_failure(&failure) {
-                    true => item::record_problem(printer.problem, failure),
-                    false => Err(failure),
-                };
+            if tier_failure.is_none() || !item.needs_bytes() {
+                match printer.print(item).await {
+                    Err(CommandError::Store(error)) if error.is_tier_failure() => {
+                        tier_failure = Some(CommandError::Store(error));
+                    }
+                    printed => printed?,
+                }
             }
         }
-        printer.fetch.finish();
-        Ok(())
+        // A response that cannot be withdrawn ends without the missing items.
+        match printer.start.filter(|_| tier_failure.is_some()) {
+            Some(start) => printer.fetch.buffer().truncate(start),
+            None => printer.fetch.finish(),
+        }
+        let Some(failure) = tier_failure else {
+            return Ok(());
+        };
+        if begun.is_some_and(|begun| begun.elapsed() >= TIER_HANG_TIME) {
+            self.withheld.insert_range(uid..=Uid::MAX);
+            return Err(failure);
+        }
+        self.withheld.insert(uid);
+        item::record_problem(&mut self.problem, failure)
     }
 
     async fn flush_if_large(&mut self) -> Result<(), CommandError> {

@@ -400,3 +400,23 @@ async fn tier_outage_fails_only_the_messages_that_need_an_attachment() {
     }
     assert!(retrieve(&mut pop, 2).await.unwrap().contains("new text"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn failed_attachment_is_omitted_and_its_message_stays_unseen() {
+    for (delay, unseen) in [(0, "* SEARCH 1"), (6, "* SEARCH 1 2")] {
+        let rig = Rig::new().await;
+        // The first item is sent before the second fails.
+        let long = with_attachments().replace("first text\r\n", &"text\r\n".repeat(12_000));
+        rig.add_raw([long, "Subject: new\r\n\r\nnew text\r\n".to_owned()]).await;
+        rig.twin.set_tier_outage(300_000..310_000, Duration::from_secs(delay));
+        let mut imap = rig.selected().await;
+        imap.send(b"a1 FETCH 1:2 (BODY[1] BINARY[3] UID)\r\n").await;
+        let lines = imap.lines_until("a1 ").await;
+        assert!(lines.last().unwrap().starts_with("a1 NO [UNAVAILABLE]"));
+        let end = lines.iter().find(|line| line.contains(" UID 1)")).unwrap();
+        assert_eq!(end.trim_end(), "text UID 1)");
+        imap.send(b"a2 SEARCH UNSEEN\r\n").await;
+        let lines = imap.lines_until("a2 ").await;
+        assert!(lines.iter().any(|line| line.trim_end() == unseen), "{lines:?}");
+    }
+}

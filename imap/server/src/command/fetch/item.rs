@@ -240,11 +240,9 @@ impl ItemPrinter<'_> {
     }
 
     /// Records the first error for the tagged response, and lets the current FETCH response
-    /// complete. If the cold tier has failed, withdraws an unsent response and returns the error: a
-    /// client might cache `NIL`.
+    /// complete. Returns a failure of the cold tier instead, because a client might cache `NIL`.
     pub(super) fn record_problem(&mut self, failure: CommandError) -> Result<(), CommandError> {
-        if let Some(start) = self.start.filter(|_| is_tier_failure(&failure)) {
-            self.fetch.buffer().truncate(start);
+        if matches!(&failure, CommandError::Store(error) if error.is_tier_failure()) {
             return Err(failure);
         }
         record_problem(self.problem, failure)
@@ -273,10 +271,6 @@ pub(super) fn record_problem(
     };
     problem.get_or_insert(reply);
     Ok(())
-}
-
-pub(super) fn is_tier_failure(failure: &CommandError) -> bool {
-    matches!(failure, CommandError::Store(StoreError::Unavailable(cause)) if cause == StoreError::COLD_TIER)
 }
 
 /// Selects the bytes of a partial range.

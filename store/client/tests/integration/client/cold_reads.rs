@@ -12,7 +12,7 @@ use mailrook_kv::KeySpace;
 use mailrook_mailbox::{
     ColdCommand, PackId, PackedPart, ShardCommand, cold::visit_parts, shard_query,
 };
-use mailrook_store_api::{Mailstore, StoreError};
+use mailrook_store_api::{Mailstore, StoreError, TierWait};
 use mailrook_store_client::{ShardCalls, ShardClient, StoreClient, StoreClientOptions};
 use mailrook_types::{Feature, ShardId};
 use parking_lot::Mutex;
@@ -117,7 +117,12 @@ async fn every_read_returns_cold_bytes_or_fails_temporarily() {
     // A missing pack may be a stale location, so the leader is asked.
     let failure = Mutex::new(Some(TierError::Missing(pack)));
     client.cold().set_store(Some(Arc::new(Tier { content, failure })));
+    let totals = client.cold().totals();
+    let local_read = client.read_body_with(account, hash, 0..size, TierWait::Never).await;
+    assert!(local_read.unwrap_err().is_tier_failure());
+    assert_eq!(client.cold().totals(), totals);
     assert!(client.read_body(account, hash, 0, size).await.unwrap() == text);
+    assert_eq!(client.cold().totals().failures, totals.failures);
     assert!(chunks().await.unwrap().unwrap() == local);
     let bodies = client.read_shard(shard, shard_query::bodies(vec![hash])).await;
     assert!(bodies.unwrap().unwrap()[0] == local);

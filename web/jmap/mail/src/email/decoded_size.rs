@@ -3,11 +3,10 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use mailrook_mime::{Base64Counter, body_range, decoded_size};
-use mailrook_store_api::{BODY_READ_MAX, Mailstore, StoreError};
+use mailrook_store_api::{ATTACHMENT_LEN_MIN, BODY_READ_MAX, Mailstore, StoreError, TierWait};
 use mailrook_types::{AccountId, BlobHash, BodyPart, PartContent};
 
 use super::body_ranges::{BodyRanges, RangePlan};
-use crate::stored_body::read_range;
 
 /// Largest base64 part that is held in memory to get its size: one store chunk.
 const WHOLE_MAX: usize = 256 << 10;
@@ -17,10 +16,11 @@ const WHOLE_MAX: usize = 256 << 10;
 pub(crate) struct PartSizes(pub(crate) BTreeMap<u32, u64>);
 
 impl PartSizes {
-    /// True if the part is large and has no stored size, so that it needs [`count_base64`].
+    /// True if the part has no stored size, and is large or may be cold. It needs [`count_base64`].
     pub(crate) fn needs_count(&self, part: &BodyPart) -> bool {
+        let is_text = part.content != PartContent::Basic;
         self.known(part).is_none()
-            && body_range(part).len() > WHOLE_MAX
+            && body_range(part).len() > if is_text { WHOLE_MAX } else { ATTACHMENT_LEN_MIN - 1 }
             && part.fields.encoding.eq_ignore_ascii_case("base64")
     }
 
@@ -46,19 +46,25 @@ impl PartSizes {
     }
 }
 
-/// Reads a range of base64 piece by piece, and returns its decoded size.
+/// Reads a range of base64 piece by piece, and returns its decoded size. The size of a cold
+/// attachment is estimated, so that a listing needs no tier.
 pub(crate) async fn count_base64(
     store: &dyn Mailstore,
     account: AccountId,
     hash: BlobHash,
     mut range: Range<u32>,
 ) -> Result<u64, StoreError> {
+    // Most programs write lines of 76 characters and CRLF (RFC 2045 §6.8).
+    let estimate = (range.len() - range.len() / 78 * 2) as u64 / 4 * 3;
     let mut counter = Base64Counter::default();
     while range.start < range.end {
         // Aligned pieces share no chunk.
         let end = (range.start / BODY_READ_MAX + 1).saturating_mul(BODY_READ_MAX);
-        let piece = read_range(store, account, hash, range.start..end.min(range.end)).await?;
-        counter.push(&piece);
+        let piece = range.start..end.min(range.end);
+        match store.read_body_with(account, hash, piece, TierWait::Never).await {
+            Err(error) if error.is_tier_failure() => return Ok(estimate),
+            read => counter.push(&read?),
+        }
         range.start = end;
     }
     Ok(counter.size())

@@ -134,7 +134,7 @@ impl Message {
         self.body = body;
     }
 
-    /// Bodies of the large base64 parts whose sizes `fields` need, but that are not stored.
+    /// Bodies of the large or binary base64 parts whose sizes `fields` need, but that are not stored.
     pub(crate) fn uncounted_parts(&self, fields: &EmailFields) -> Vec<Range<u32>> {
         let mut properties = fields.body_properties.iter();
         if !properties.any(|(_, property)| matches!(property, BodyProperty::Size)) {

@@ -1,8 +1,11 @@
 //! Properties that come from the summary of new mail, and from the body of older mail.
 
+use std::time::Duration;
+
 use base64::prelude::*;
 use mailrook_types::{Feature, SystemFlags};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::Rig;
 
@@ -76,4 +79,28 @@ async fn multipart_has_its_header_fields() {
     let arguments = json!({"properties": ["bodyStructure"], "bodyProperties": [field]});
     let (email, _) = get(raw, arguments).await;
     assert_eq!(email["bodyStructure"][field], " multipart/mixed; boundary=b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_mail_is_listed_and_read_without_its_cold_attachment() {
+    for lines in [60, 5_000] {
+        let file = format!("{}\r\n", "QUJD".repeat(19)).repeat(lines);
+        let raw = format!(
+            "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\ntext\r\n--b\r\n\
+            Content-Type: application/pdf\r\nContent-Transfer-Encoding: base64\r\n\r\n{file}--b--\r\n"
+        );
+        let rig = Rig::new().await;
+        rig.cluster.set_level(Feature::DetailSummaries.level() - 1);
+        rig.append("INBOX", &raw, 0, SystemFlags::SEEN).await;
+        rig.cluster.set_tier_outage(200..4_000, Duration::from_secs(15));
+        let started = Instant::now();
+        let properties = ["attachments", "textBody", "bodyValues"];
+        let arguments = json!({"properties": properties, "fetchAllBodyValues": true});
+        let response = rig.try_call("Email/get", arguments).await.unwrap();
+        let email = &response["list"][0];
+        assert_eq!(email["attachments"][0]["size"], lines * 57);
+        let text = email["textBody"][0]["partId"].as_str().unwrap();
+        assert_eq!(email["bodyValues"][text]["value"], "text");
+        assert!(started.elapsed() < Duration::from_secs(15));
+    }
 }
