@@ -1,8 +1,9 @@
 //! Packs of the cold tier, on the storage code of backups.
 //!
 //! ```text
-//! format                 one line that marks the location as a cold tier
-//! packs/DIRECTORY/NAME   a pack
+//! format                     one line that marks the location as a cold tier
+//! packs/DIRECTORY/NAME       a pack
+//! claims/CLUSTER/REPOSITORY  rewritten while a copy of the cluster with this backup repository runs
 //! ```
 //!
 //! Without the marker, the location is an unmounted disk or a wrong bucket. Nothing is then
@@ -96,6 +97,34 @@ impl ColdStore {
         let storage = &self.location()?.writes;
         storage.prepare(&[PACKS]).map_err(unavailable)?;
         storage.write(FORMAT_FILE, format!("{MARKER}\n").into()).map_err(unavailable)
+    }
+
+    /// Records that the copy of `cluster` that backs up to `repository` uses the tier now.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub fn claim(&self, cluster: u128, repository: &str) -> Result<(), TierError> {
+        let name = format!("claims/{cluster:032x}/{repository}");
+        self.checked()?.writes.write(&name, Bytes::from_static(b"\n")).map_err(unavailable)
+    }
+
+    /// True if a copy of `cluster` with another repository has claimed the tier `within` this time
+    /// before the last claim of `repository`, or since. Only the storage's clock counts.
+    ///
+    /// # Errors
+    /// The storage fails.
+    pub fn has_other_claim(
+        &self,
+        cluster: u128,
+        repository: &str,
+        within: Duration,
+    ) -> Result<bool, TierError> {
+        let claims = self.checked()?.reads.list(&format!("claims/{cluster:032x}"), "");
+        let claims = claims.map_err(unavailable)?;
+        let own = claims.iter().find(|claim| claim.name == repository);
+        let within_ms = i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
+        let since_ms = own.map_or(i64::MIN, |own| own.modified_ms.saturating_sub(within_ms));
+        Ok(claims.iter().any(|claim| claim.name != repository && claim.modified_ms >= since_ms))
     }
 
     /// Removes the temporary files that killed writers left more than a day ago.
@@ -207,6 +236,24 @@ mod tests {
             assert_eq!(result, Err(no_marker(path.to_str().unwrap())));
         }
         assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn claim_of_another_repository_counts_until_it_is_stale() {
+        let (folder, hour) = (tempfile::tempdir().unwrap(), Duration::from_secs(3_600));
+        let store = open(folder.path());
+        store.initialise().unwrap();
+        let is_shared = |repository, within| store.has_other_claim(7, repository, within).unwrap();
+        store.claim(8, "restored").unwrap();
+        store.claim(7, "original").unwrap();
+        assert!(!is_shared("original", hour) && is_shared("clone", hour));
+        store.claim(7, "clone").unwrap();
+        assert!(is_shared("original", hour) && is_shared("clone", hour));
+
+        let stopped = fs::File::open(folder.path().join(format!("claims/{:032x}/original", 7)));
+        stopped.unwrap().set_modified(std::time::SystemTime::now() - 2 * hour).unwrap();
+        assert!(!is_shared("clone", hour) && is_shared("clone", 3 * hour));
+        assert!(is_shared("original", hour));
     }
 
     #[test]

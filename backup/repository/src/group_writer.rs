@@ -46,6 +46,7 @@ impl GroupWriter {
                 run_copies: 1,
                 unstored: HashSet::new(),
                 own: HashSet::new(),
+                held: HashSet::new(),
                 uses: HashMap::new(),
                 reused: HashMap::new(),
                 under_way: 0,
@@ -91,7 +92,7 @@ impl GroupWriter {
         let writer = &self.objects.writer;
         let id = writer.names.large_value(self.objects.group, key);
         Ok(self.objects.unstored.contains(&id)
-            || !writer.known.read().lasting_copies(id)?.is_empty())
+            || !writer.known.read().lasting_copies(id, &self.objects.held)?.is_empty())
     }
 
     /// Stores a large value ahead of key order, so that it lies next to values that are read
@@ -125,18 +126,39 @@ impl GroupWriter {
         self.store_large(id, &value()?)
     }
 
-    /// Adds a large value that is already stored, even if only in a pack that is due to be
-    /// rewritten. Returns false if the repository has no such copy.
+    /// Like [`GroupWriter::has_large_value`], but also accepts a small or sparse pack, which is then
+    /// not rewritten. A sparse pack must fit into `spare_bytes`, and is deducted from it.
+    pub fn hold_large_value(
+        &mut self,
+        key: &[u8],
+        spare_bytes: &mut u64,
+    ) -> Result<bool, BackupError> {
+        if self.has_large_value(key)? {
+            return Ok(true);
+        }
+        let id = self.objects.writer.names.large_value(self.objects.group, key);
+        let copies = self.objects.writer.known.read().copies(id)?;
+        for (pack, _) in copies {
+            let cost = if pack.is_sparse { pack.bytes } else { 0 };
+            if !pack.is_marked && !pack.is_damaged && cost <= *spare_bytes {
+                *spare_bytes -= cost;
+                self.objects.held.insert(pack.id);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Adds a large value that is already stored, in however sparse a pack. Returns false if the
+    /// repository has no such copy.
     pub fn keep_large_value(&mut self, key: &[u8]) -> Result<bool, BackupError> {
         let id = self.objects.writer.names.large_value(self.objects.group, key);
-        if self.objects.missing_copies(id, 1)? > 0 {
-            let mut copies = self.objects.writer.known.read().copies(id)?.into_iter();
-            let usable = copies.find(|(pack, _)| !pack.is_marked && !pack.is_damaged);
-            let Some((pack, place)) = usable else { return Ok(false) };
-            self.objects.reused.entry(pack.id).or_insert((pack, 0)).1 += place.end - place.start;
-        }
-        self.large_values += 1;
-        Ok(true)
+        let mut unlimited = u64::MAX;
+        let is_stored = self.objects.missing_copies(id, 1)? == 0
+            || (self.hold_large_value(key, &mut unlimited)?
+                && self.objects.missing_copies(id, 1)? == 0);
+        self.large_values += u64::from(is_stored);
+        Ok(is_stored)
     }
 
     /// Flushes the remaining data, and waits for all uploads.
@@ -188,6 +210,8 @@ struct ObjectSink {
     /// Packs created by this sink. The snapshot references all their objects, which are counted in
     /// `uses` after the upload.
     own: HashSet<PackId>,
+    /// Small or sparse packs that are not rewritten, because they hold a value that is not local.
+    held: HashSet<PackId>,
     /// Number of objects in each uploaded pack of this sink.
     uses: HashMap<PackId, u32>,
     /// Existing packs that are reused, with the bytes used from each.
@@ -204,7 +228,7 @@ impl ObjectSink {
     /// Records that `wanted` copies of an object are needed. Returns how many must still be stored.
     fn missing_copies(&mut self, id: ObjectId, wanted: usize) -> Result<usize, BackupError> {
         let mut missing = wanted;
-        let copies = self.writer.known.read().lasting_copies(id)?;
+        let copies = self.writer.known.read().lasting_copies(id, &self.held)?;
         for (pack, place) in copies.into_iter().take(wanted) {
             missing -= 1;
             if !self.own.contains(&pack.id) {

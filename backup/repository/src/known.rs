@@ -49,6 +49,8 @@ pub(crate) struct KnownPack {
     pub(crate) lasting: bool,
     /// True if the pack is marked for removal. Other packs that are not lasting only waste space.
     pub(crate) is_marked: bool,
+    /// True if the newest backup uses less than half of the pack.
+    pub(crate) is_sparse: bool,
 }
 
 impl KnownPack {
@@ -87,6 +89,7 @@ impl KnownObjects {
             is_damaged,
             lasting: true,
             is_marked: false,
+            is_sparse: false,
         }));
         let entries = index.objects().map(|(id, place)| encode(id, number, place));
         self.objects.insert(entries.collect()).map_err(scratch_error)
@@ -131,7 +134,7 @@ impl KnownObjects {
             let used = uses.get(&pack.id);
             let sparse = used.is_some_and(|used| u64::from(*used) * 2 < u64::from(pack.objects));
             let joined = join_small && small(pack);
-            pack.is_marked = marked.contains(&pack.id);
+            (pack.is_marked, pack.is_sparse) = (marked.contains(&pack.id), sparse);
             pack.lasting = !(pack.is_marked || sparse || joined);
         }
     }
@@ -155,13 +158,17 @@ impl KnownObjects {
         self.ids.contains(&id)
     }
 
-    /// Intact, reusable packs that contain the object, each with the object's range.
+    /// Intact, reusable packs that contain the object, each with the object's range. Those in
+    /// `held` are reusable even if they waste space.
     pub(crate) fn lasting_copies(
         &self,
         id: ObjectId,
+        held: &HashSet<PackId>,
     ) -> Result<Vec<(KnownPack, Range<u64>)>, BackupError> {
         let mut copies = self.copies(id)?;
-        copies.retain(|(pack, _)| pack.lasting && !pack.is_damaged);
+        copies.retain(|(pack, _)| {
+            !pack.is_damaged && !pack.is_marked && (pack.lasting || held.contains(&pack.id))
+        });
         Ok(copies)
     }
 

@@ -16,13 +16,13 @@ use super::error::{RestoreError, failed};
 #[derive(Clone)]
 pub(super) struct AdminConnection {
     client: AdminClient,
-    reports_damage: OnceLock<bool>,
+    damage: OnceLock<Option<bool>>,
     feature_level: OnceLock<Option<u32>>,
 }
 
 impl AdminConnection {
     pub(super) fn new(client: AdminClient) -> AdminConnection {
-        AdminConnection { client, reports_damage: OnceLock::new(), feature_level: OnceLock::new() }
+        AdminConnection { client, damage: OnceLock::new(), feature_level: OnceLock::new() }
     }
 
     pub(super) fn send<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
@@ -65,13 +65,19 @@ impl AdminConnection {
 
     /// True if the node's status showed unrepaired damage or a lost pack at the first call.
     pub(super) fn reports_damage(&self) -> Result<bool, RestoreError> {
-        if let Some(known) = self.reports_damage.get() {
+        Ok(self.has_damage()? == Some(true))
+    }
+
+    /// The same, but `None` if a shard had not reported on its packs, as after a change of leader.
+    pub(super) fn has_damage(&self) -> Result<Option<bool>, RestoreError> {
+        if let Some(known) = self.damage.get() {
             return Ok(*known);
         }
         let status = self.send(AdminRequest::status())?;
+        let is_complete = status.cold.as_ref().is_none_or(|cold| cold.is_complete);
         let has_damage = status.scrub.is_some_and(|scrub| !scrub.damage.is_empty())
             || status.cold.is_some_and(|cold| cold.lost_packs > 0);
-        Ok(*self.reports_damage.get_or_init(|| has_damage))
+        Ok(*self.damage.get_or_init(|| (has_damage || is_complete).then_some(has_damage)))
     }
 
     /// Refuses a parent for new mailboxes of `user` that IMAP clients could not use.

@@ -1,6 +1,6 @@
 //! Repair of live messages whose bodies are damaged. They keep their mailboxes, UIDs and flags.
 //!
-//! The server must read the selected mail to find them, so this runs only while it reports damage.
+//! The server must read the selected mail to find them, so this runs only while it may have damage.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +17,7 @@ use super::{
 impl MailTransfer<'_, '_> {
     /// Repairs the damaged live copies of the selected messages, and of kept mail from their folders.
     pub(super) fn repair_bodies(&mut self, had: &[PastMailbox]) -> Result<(), RestoreError> {
-        if !self.target.server.reports_damage()? {
+        if self.target.server.has_damage()? == Some(false) {
             return Ok(());
         }
         let selection = self.restore.selection;

@@ -10,7 +10,7 @@ use mailrook_cold::{ColdReader, TierError, read_parts};
 use mailrook_kv::ReadView;
 use mailrook_mailbox::{
     ColdPart, PART_KEYS, PackId,
-    cold::{packs, visit_parts},
+    cold::{PackState, packs, visit_parts},
 };
 
 use crate::{error::TaskError, group_reader::ByteCounter};
@@ -20,6 +20,10 @@ const PARTS_PER_SCAN: usize = if cfg!(test) { 3 } else { 50_000 };
 
 /// Size of the ranges of a pack whose parts are downloaded together.
 const WINDOW_BYTES: u32 = 4 << 20;
+
+/// Size of the sparse packs that a shard may keep in the repository to avoid downloads, in addition
+/// to the size of its cold parts.
+const SPARSE_BYTES_MIN: u64 = 64 << 20;
 
 /// Pack and offset of a part.
 type Place = (PackId, u32);
@@ -31,10 +35,16 @@ pub(super) fn write_cold_parts(
     cold: &ColdReader,
     count: ByteCounter<'_>,
 ) -> Result<(), TaskError> {
-    if packs(state)?.is_empty() {
+    let packs = packs(state)?;
+    if packs.is_empty() {
         return Ok(());
     }
-    let mut failure = download_missing(state, group, cold, count)?;
+    let cold_bytes = packs.iter().map(|(_, pack)| match *pack {
+        PackState::Stored { live_bytes, .. } => live_bytes,
+        _ => 0,
+    });
+    let spare_bytes = SPARSE_BYTES_MIN + cold_bytes.sum::<u64>();
+    let mut failure = download_missing(state, group, cold, spare_bytes, count)?;
     visit_cold_parts(state, count, &mut |part| match group.keep_large_value(&key(&part))? {
         true => Ok(()),
         false => Err(failure.take().map_or(TaskError::RepositoryChanged, TaskError::ColdTier)),
@@ -46,12 +56,13 @@ fn download_missing(
     state: &dyn ReadView,
     group: &mut GroupWriter,
     cold: &ColdReader,
+    mut spare_bytes: u64,
     count: ByteCounter<'_>,
 ) -> Result<Option<TierError>, TaskError> {
     let window = |part: &ColdPart| (part.location.pack, part.location.offset / WINDOW_BYTES);
     let (mut after, mut failure) = (None, None);
     loop {
-        let missing = find_missing(state, group, after, count)?;
+        let missing = find_missing(state, group, after, &mut spare_bytes, count)?;
         for parts in missing.chunk_by(|one, next| window(one) == window(next)) {
             count(0)?;
             // The last part may end beyond the window.
@@ -78,15 +89,16 @@ fn download_missing(
 /// ordered by digest, so a range of them would need a request for each part.
 fn find_missing(
     state: &dyn ReadView,
-    group: &GroupWriter,
+    group: &mut GroupWriter,
     after: Option<Place>,
+    spare_bytes: &mut u64,
     count: ByteCounter<'_>,
 ) -> Result<Vec<ColdPart>, TaskError> {
     let mut missing = BTreeMap::<Place, ColdPart>::new();
     visit_cold_parts(state, count, &mut |part| {
         let at = place(&part);
         let fits = missing.len() < PARTS_PER_SCAN || missing.keys().next_back() > Some(&at);
-        if fits && Some(at) > after && !group.has_large_value(&key(&part))? {
+        if fits && Some(at) > after && !group.hold_large_value(&key(&part), spare_bytes)? {
             missing.insert(at, part);
             if missing.len() > PARTS_PER_SCAN {
                 missing.pop_last();

@@ -105,6 +105,9 @@ pub(super) fn write_group(
     if shard == ShardId::META {
         // Without the directory no mail can be matched to an address.
         group.store_records_twice();
+    } else {
+        // First, so that the local values in the packs that they hold are not stored again.
+        write_cold_parts(state, group, cold, count)?;
     }
     // Bodies that the repository lacks. A false positive only costs a lookup in `write_texts`.
     let mut new_bodies = BodyFilter::new();
@@ -145,7 +148,6 @@ pub(super) fn write_group(
     if shard == ShardId::META {
         return Ok(Vec::new());
     }
-    write_cold_parts(state, group, cold, count)?;
     write_chunks(state, group, count, donor)
 }
 

@@ -38,7 +38,7 @@ mod service;
 mod snapshot;
 mod worker;
 
-pub use cold::{ColdService, NodeTierReport};
+pub use cold::ColdService;
 pub use error::SettingsError;
 pub use job::{configured_access, target};
 pub use records::backed_up_cluster;

@@ -84,8 +84,8 @@ impl FolderStorage {
             ErrorKind::ReadOnlyFilesystem => BackupError::Refused {
                 reason: format!(
                     "{error}. If other processes can write there, systemd's sandbox is blocking \
-                     the server: run `systemctl edit mailrook`, add [Service] and \
-                     ReadWritePaths=-{target}, and restart the server"
+                     the server: create the directory, run `systemctl edit mailrook`, add \
+                     [Service] and ReadWritePaths=-{target}, and restart the server"
                 ),
                 target,
             },

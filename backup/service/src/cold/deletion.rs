@@ -8,28 +8,32 @@ use std::{sync::Arc, time::Duration};
 use mailrook_backup::BackupWriter;
 use mailrook_cluster::PairState;
 use mailrook_recovery_state::{SiteState, has_unmerged_history};
+use mailrook_tiering::Interruption;
 use mailrook_types::ShardId;
 use tokio::time::timeout;
 
-use super::tier::Tier;
+use super::tier::{Tier, waiting};
 use crate::{
     BackupService,
     error::{ServiceError, SettingsError, TaskError},
     job::BackupJob,
     rollback_guard::RollbackGuard,
-    rollback_record::{RollbackRecord, RollbackStage},
 };
 
 /// Maximum duration of a confirmation, and so its maximum age when it arrives.
 pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Interval at which the coordinator renews the cluster's claim in the tier.
+pub const CLAIM_EVERY: Duration = Duration::from_secs(600);
+
+/// Minimum number of those intervals for which a claim is valid.
+const CLAIM_INTERVALS_MIN: u32 = 6;
 
 /// Signs of another history.
 #[derive(Default)]
 struct HistoryFacts {
     has_unmerged_history: bool,
     is_clone: bool,
-    /// Stage of the last rollback in each repository, former ones included.
-    rollbacks: Vec<RollbackStage>,
     pair: Option<PairState>,
 }
 
@@ -38,8 +42,7 @@ impl HistoryFacts {
         let is_alone = |pair: &PairState| {
             pair.partner.is_none() || pair.awaits_standby || !pair.unprotected.is_empty()
         };
-        // A clone that has started afresh owns its new repository, but still shares the packs.
-        if self.is_clone || self.rollbacks.contains(&RollbackStage::Cloned) {
+        if self.is_clone {
             Some("this cluster is a clone, and its original may need them")
         } else if self.has_unmerged_history {
             Some("a recovery, rollback or failover has left a history that is not merged")
@@ -48,6 +51,25 @@ impl HistoryFacts {
         } else {
             None
         }
+    }
+}
+
+/// Returns the id of the repository with the last snapshot, which tells a clone from its original.
+pub fn claimant(tier: &Arc<Tier>) -> Result<String, Interruption> {
+    let records = tier.wait(|tier| async move { tier.backups.shared().records().await })?;
+    let last = records.map_err(waiting)?.last;
+    last.and_then(|last| last.repository).ok_or_else(|| waiting("there is no backup yet"))
+}
+
+/// Fails while a clone or its original, with a repository of its own, may use the packs. Blocks.
+pub fn check_claims(tier: &Arc<Tier>) -> Result<(), Interruption> {
+    let within = tier.config.delete_after.0.max(CLAIM_EVERY * CLAIM_INTERVALS_MIN);
+    match tier.store.has_other_claim(tier.backups.cluster, &claimant(tier)?, within)? {
+        true => Err(waiting(
+            "unused packs are kept: a clone, or this cluster before backup.to changed, has used \
+             the tier within cold.delete_after",
+        )),
+        false => Ok(()),
     }
 }
 
@@ -74,11 +96,9 @@ pub async fn confirm(tier: &Arc<Tier>, shard: ShardId) -> Result<(), ServiceErro
 
 async fn check_directory(backups: &BackupService) -> Result<(), ServiceError> {
     let directory = &backups.replicas.directory;
-    let rollbacks = RollbackRecord::read_all(directory).await?;
     let facts = HistoryFacts {
         has_unmerged_history: has_unmerged_history(directory).await?,
         is_clone: SiteState::read(directory).await?.is_clone,
-        rollbacks: rollbacks.into_values().map(|record| record.stage).collect(),
         pair: backups.replicas.node.pair_state(),
     };
     facts.refusal().map_or(Ok(()), |reason| Err(ServiceError::Refused(reason.to_owned())))
@@ -115,18 +135,12 @@ mod tests {
     fn any_sign_of_another_history_forbids_deletion() {
         let pair =
             PairState { partner: Some(NodeId(2)), awaits_standby: false, unprotected: Vec::new() };
-        let settled = || HistoryFacts {
-            rollbacks: vec![RollbackStage::Resumed(1)],
-            pair: Some(pair.clone()),
-            ..HistoryFacts::default()
-        };
+        let settled = || HistoryFacts { pair: Some(pair.clone()), ..HistoryFacts::default() };
         assert_eq!((HistoryFacts::default().refusal(), settled().refusal()), (None, None));
         let with_pair = |pair: PairState| HistoryFacts { pair: Some(pair), ..settled() };
-        let started_afresh = vec![RollbackStage::Absent, RollbackStage::Cloned];
         for (facts, reason) in [
             (HistoryFacts { has_unmerged_history: true, ..settled() }, "not merged"),
             (HistoryFacts { is_clone: true, ..settled() }, "clone"),
-            (HistoryFacts { rollbacks: started_afresh, ..settled() }, "clone"),
             (with_pair(PairState { partner: None, ..pair.clone() }), "standby"),
             (with_pair(PairState { awaits_standby: true, ..pair.clone() }), "standby"),
             (with_pair(PairState { unprotected: vec![ShardId(1)], ..pair.clone() }), "standby"),

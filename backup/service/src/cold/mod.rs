@@ -14,19 +14,17 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use futures::future::{BoxFuture, join_all};
-use mailrook_admin_host::AdminError;
+use futures::future::BoxFuture;
 use mailrook_config::Config;
 use mailrook_control::{PeerCallError, PeerService, PeerServices};
 use mailrook_net::ShutdownSignal;
-use mailrook_store_api::Mailstore;
 use mailrook_tiering::TierReport;
-use mailrook_types::{Feature, FeatureDisabled, NodeId, ShardId, Timestamp};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
-use self::{peers::ColdRequest, record::TierRecord, tier::Tier};
+use self::{peers::ColdRequest, tier::Tier};
 use crate::BackupService;
 
 /// Source of the IDs and names of the cluster's other nodes.
@@ -40,7 +38,7 @@ pub struct ColdService {
 /// One node's view of the cold tier.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeTierReport {
+struct NodeTierReport {
     /// Value of `cold.to` on the node.
     pub to: Option<String>,
     /// Reason why the node cannot reach the tier now.
@@ -106,38 +104,6 @@ impl ColdService {
                 tier.ok_or_else(stopping)?.answer(request).await
             }
         });
-    }
-
-    /// Returns this node's report, from memory.
-    pub fn local_report(&self) -> NodeTierReport {
-        self.tier().report()
-    }
-
-    /// Returns each member's name with its report, or the reason for its absence; this node first.
-    pub async fn cluster_reports(&self) -> Vec<(String, Result<NodeTierReport, String>)> {
-        let tier = &self.tier();
-        let others = (tier.other_members)().into_iter().map(|(node, name)| async move {
-            if !tier.directory().has_reached(Feature::ColdTier) {
-                return (name, Err(FeatureDisabled(Feature::ColdTier).to_string()));
-            }
-            let report = tier.ask::<NodeTierReport>(node, ColdRequest::Report).await;
-            (name, report.map_err(|error| error.to_string()))
-        });
-        let others = join_all(others).await;
-        [(tier.backups.name.clone(), Ok(tier.report()))].into_iter().chain(others).collect()
-    }
-
-    /// Starts or cancels the recall of all cold parts.
-    ///
-    /// # Errors
-    /// Fails if the directory is unavailable, or the feature level is too low.
-    pub async fn set_recall(&self, is_recalling: bool) -> Result<(), AdminError> {
-        let tier = self.tier();
-        if !Mailstore::has_feature(tier.directory(), Feature::ColdTier).await? {
-            return Err(AdminError::Refused(FeatureDisabled(Feature::ColdTier).to_string()));
-        }
-        let change = |record: &mut TierRecord| record.is_recalling = is_recalling;
-        Ok(TierRecord::update(tier.directory(), tier.backups.cluster, change).await?)
     }
 
     fn tier(&self) -> Arc<Tier> {

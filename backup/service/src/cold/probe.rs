@@ -1,5 +1,5 @@
 //! Periodic read of the tier's marker, so that `status` shows an outage before a client meets it.
-//! The meta leader also initialises the tier, and looks for the packs of other clusters.
+//! The meta leader also initialises and claims the tier, and looks for the packs of other clusters.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +15,11 @@ use mailrook_supervisor::meter_blocking;
 use mailrook_types::Feature;
 use tracing::warn;
 
-use super::{record::TierRecord, tier::Tier};
+use super::{
+    deletion::{CLAIM_EVERY, claimant},
+    record::TierRecord,
+    tier::Tier,
+};
 
 const PROBE_EVERY: Duration = Duration::from_secs(4);
 
@@ -52,6 +56,7 @@ pub fn no_response() -> String {
 pub fn run(tier: &Arc<Tier>) {
     let Some(to) = &tier.config.to else { return };
     let (mut target, mut surveyed, mut swept) = (None, None::<Instant>, None::<Instant>);
+    let mut claimed = None::<Instant>;
     let mut step = || {
         // After a failure too, because the CA file may have changed.
         let current = tier.target(to);
@@ -73,6 +78,14 @@ pub fn run(tier: &Arc<Tier>) {
         } else if is_usable && surveyed.is_none_or(|at| at.elapsed() >= SURVEY_EVERY) {
             // A failure that lasts shows in the probe, or in the rounds.
             surveyed = survey(tier).map(|()| Instant::now());
+            if claimed.is_none_or(|at| at.elapsed() >= CLAIM_EVERY)
+                && let Ok(repository) = claimant(tier)
+            {
+                match tier.store.claim(tier.backups.cluster, &repository) {
+                    Ok(()) => claimed = Some(Instant::now()),
+                    Err(error) => warn!(%error, "cannot claim the cold tier; will retry"),
+                }
+            }
             if swept.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {
                 let _ = tier.store.remove_unfinished();
                 swept = Some(Instant::now());

@@ -17,6 +17,7 @@ use mailrook_tiering::{Interruption, ShardTiering, TierHost, TierPolicy, TierRep
 use mailrook_types::{Feature, FeatureDisabled, NodeId, ShardId};
 
 use super::{
+    deletion::check_claims,
     peers::ColdRequest,
     record::TierRecord,
     tier::{Tier, waiting},
@@ -52,6 +53,9 @@ pub fn run(tier: &Arc<Tier>) {
         let mut is_due = false;
         for (shard, term) in led {
             let Some(group) = node.group(shard) else { continue };
+            if !states.contains_key(&(shard, term)) && catch_up(tier, &group).is_none() {
+                continue;
+            }
             let state = states.entry((shard, term)).or_default();
             for pack in suspects.iter().filter(|pack| pack.shard == shard) {
                 state.suspect(*pack);
@@ -84,7 +88,7 @@ fn policy(tier: &Arc<Tier>) -> Result<TierPolicy, Interruption> {
         let directory = tier.directory().cached_directory();
         let record = TierRecord::read(&directory, tier.backups.cluster).await.map_err(waiting)?;
         if !tier.config.to.as_ref().is_some_and(|to| record.initialised.contains(to)) {
-            return Err(waiting("the cold tier is not initialised yet"));
+            return Err(waiting("the cold tier is not initialised yet; see `mailrook status`"));
         }
         Ok(TierPolicy {
             after: tier.config.after.0,
@@ -110,11 +114,16 @@ fn watch_without_tier(tier: &Arc<Tier>) {
     }
 }
 
+/// Waits until a new leader has applied its predecessor's commands, so that its totals are right.
+fn catch_up(tier: &Arc<Tier>, group: &Arc<dyn ConsensusGroup>) -> Option<()> {
+    let leader = Arc::clone(group);
+    tier.wait(|_| async move { leader.read_barrier().await }).ok()?.ok()
+}
+
 fn report_packs(tier: &Arc<Tier>, shard: ShardId, term: u64) -> Option<()> {
     let group = tier.backups.replicas.node.group(shard);
     let group = group.filter(|_| tier.directory().has_reached(Feature::ColdTier))?;
-    let leader = Arc::clone(&group);
-    tier.wait(|_| async move { leader.read_barrier().await }).ok()?.ok()?;
+    catch_up(tier, &group)?;
     // The packs that a recall has emptied are not needed, and the operator may delete them.
     let is_used = |state: &PackState| matches!(state, PackState::Stored { live_bytes: 1.., .. });
     let packs = group.read(packs).ok()?.ok()?;
@@ -197,7 +206,8 @@ impl TierHost for ShardHost<'_> {
             let coordinator = tier.backups.meta_leader().await?;
             Ok::<_, ServiceError>(tier.ask::<()>(coordinator, request).await?)
         });
-        confirmed?.map_err(|cause| waiting(format!("unused packs are kept: {cause}")))
+        confirmed?.map_err(|cause| waiting(format!("unused packs are kept: {cause}")))?;
+        check_claims(self.tier)
     }
 
     fn pause(&self) -> Result<(), Interruption> {

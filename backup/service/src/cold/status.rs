@@ -5,16 +5,16 @@ use std::{
     time::Duration,
 };
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{ColdShardStatus, ColdStatus, Finding, Severity, Subsystem};
 use mailrook_admin_host::{AdminError, ColdHost};
 use mailrook_metrics::{MetricKind, MetricsPage};
-use mailrook_store_api::{AccountDirectory as _, DirectoryCalls as _, meta::meta_query};
+use mailrook_store_api::{AccountDirectory as _, DirectoryCalls as _, Mailstore, meta::meta_query};
 use mailrook_tiering::TierReport;
-use mailrook_types::{Domain, ShardId, Timestamp};
+use mailrook_types::{Domain, Feature, FeatureDisabled, ShardId, Timestamp};
 use tokio::time::{Instant, timeout_at};
 
-use super::{ColdService, record::TierRecord};
+use super::{ColdService, NodeTierReport, peers::ColdRequest, record::TierRecord};
 
 /// Time for all reads of the directory, which leaves a scrape within its timeout.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ const ACCOUNTS_MAX: usize = 1_000;
 impl ColdService {
     /// Returns the problem of this node's own access to the tier, from memory.
     pub fn problem(&self, host: &Domain) -> Option<Finding> {
-        let report = self.local_report();
+        let report = self.tier().report();
         let is_recent = |at: Timestamp| Timestamp::now().0 - at.0 < READ_FAILURE_MS;
         let read = report.last_read_failure.filter(|(at, _)| is_recent(*at));
         let found = match (report.to, report.access_failure, read) {
@@ -45,7 +45,7 @@ impl ColdService {
 
     /// Adds metrics, if the tier is configured.
     pub fn add_metrics(&self, page: &mut MetricsPage) {
-        let report = self.local_report();
+        let report = self.tier().report();
         if report.to.is_none() {
             return;
         }
@@ -61,15 +61,19 @@ impl ColdService {
     }
 
     async fn collect_status(&self) -> ColdStatus {
-        let (tier, own) = (self.tier(), self.local_report());
+        let tier = &self.tier();
+        let (own, is_enabled) = (tier.report(), tier.directory().has_reached(Feature::ColdTier));
+        let others = if is_enabled { (tier.other_members)() } else { Vec::new() };
+        let others = join_all(others.into_iter().map(|(node, name)| async move {
+            Some((name, tier.ask::<NodeTierReport>(node, ColdRequest::Report).await.ok()?))
+        }));
         let deadline = Instant::now() + DIRECTORY_TIMEOUT;
         let (reports, record, all_shards) = futures::join!(
-            self.cluster_reports(),
+            others,
             timeout_at(deadline, TierRecord::read(tier.directory(), tier.backups.cluster)),
             timeout_at(deadline, tier.directory().read(meta_query::shards())),
         );
         let mut status = ColdStatus {
-            to: own.to,
             after_seconds: tier.config.after.0.as_secs(),
             read_requests: own.read_requests,
             read_bytes: own.read_bytes,
@@ -77,7 +81,11 @@ impl ColdService {
             ..ColdStatus::default()
         };
         let mut shards = BTreeMap::new();
-        for report in reports.into_iter().filter_map(|(_, report)| report.ok()) {
+        let own = (tier.backups.name.clone(), own);
+        for (node, mut report) in [own].into_iter().chain(reports.into_iter().flatten()) {
+            for failure in report.shards.values_mut().filter_map(|shard| shard.failure.as_mut()) {
+                *failure = format!("{failure} (on {node})");
+            }
             status.to = status.to.or(report.to);
             status.unknown_directories.extend(report.unknown_directories);
             shards.extend(report.shards);
@@ -118,7 +126,14 @@ impl ColdHost for ColdService {
     }
 
     fn recall(&self, is_recalling: bool) -> BoxFuture<'_, Result<(), AdminError>> {
-        Box::pin(self.set_recall(is_recalling))
+        let tier = self.tier();
+        Box::pin(async move {
+            if !Mailstore::has_feature(tier.directory(), Feature::ColdTier).await? {
+                return Err(AdminError::Refused(FeatureDisabled(Feature::ColdTier).to_string()));
+            }
+            let change = |record: &mut TierRecord| record.is_recalling = is_recalling;
+            Ok(TierRecord::update(tier.directory(), tier.backups.cluster, change).await?)
+        })
     }
 }
 

@@ -89,7 +89,7 @@ impl Tier {
         (leader == node.node_id()).then_some(term)
     }
 
-    pub fn report(&self) -> NodeTierReport {
+    pub(super) fn report(&self) -> NodeTierReport {
         let reader = self.directory().cold();
         let (totals, mut shards) = (reader.totals(), self.shards.lock().clone());
         shards.retain(|shard, (term, _)| self.led_term(*shard) == Some(*term));

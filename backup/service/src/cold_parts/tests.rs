@@ -190,14 +190,24 @@ fn failing_tier_fails_the_snapshot_instead_of_omitting_a_part() {
 }
 
 #[test]
-fn copy_in_a_sparse_pack_is_kept_while_the_tier_fails() {
+fn sparse_pack_saves_a_download_as_far_as_the_spare_space_allows() {
     let (mut repository, shard) = (Repository::new(), Shard::new(1).into_cold());
     repository.back_up(&Shard::new(10)).unwrap();
-    repository.back_up(&shard).unwrap();
-    assert_eq!(shard.take_reads().len(), 0);
-    for failure in failures().map(Some).into_iter().chain([None]) {
-        *shard.tier.failure.lock() = failure;
+    for _ in 0..3 {
         repository.back_up(&shard).unwrap();
-        assert_eq!(shard.take_reads().len(), 1, "the pack is sparse, so the part is due again");
+    }
+    assert_eq!(shard.take_reads().len(), 0);
+
+    let target = BackupTarget::Folder(repository.folder.path().join("backup"));
+    let recipients = [repository.identity.recipient()];
+    let writer = BackupWriter::open(&target, &recipients, &repository.secrets).unwrap();
+    let position = GroupPosition { index: 9, term: 1, time_ms: NOW_MS + 60_000 };
+    let key = &shard.parts[0].0;
+    for (spare, is_held) in [(0, false), (SPARSE_BYTES_MIN, true)] {
+        let (mut group, mut left) = (writer.begin_group(SHARD.0, position).unwrap(), spare);
+        assert_eq!(group.hold_large_value(key, &mut left).unwrap(), is_held);
+        assert_eq!(left < spare, is_held);
+        // The copy is still good if the download fails.
+        assert!(group.keep_large_value(key).unwrap());
     }
 }
