@@ -26,9 +26,6 @@ pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which the coordinator renews the cluster's claim in the tier.
 pub const CLAIM_EVERY: Duration = Duration::from_secs(600);
 
-/// Minimum number of those intervals for which a claim is valid.
-const CLAIM_INTERVALS_MIN: u32 = 6;
-
 /// Signs of another history.
 #[derive(Default)]
 struct HistoryFacts {
@@ -63,7 +60,8 @@ pub fn claimant(tier: &Arc<Tier>) -> Result<String, Interruption> {
 
 /// Fails while a clone or its original, with a repository of its own, may use the packs. Blocks.
 pub fn check_claims(tier: &Arc<Tier>) -> Result<(), Interruption> {
-    let within = tier.config.delete_after.0.max(CLAIM_EVERY * CLAIM_INTERVALS_MIN);
+    // A claim outlasts several missed renewals.
+    let within = tier.config.delete_after.0.max(6 * CLAIM_EVERY);
     match tier.store.has_other_claim(tier.backups.cluster, &claimant(tier)?, within)? {
         true => Err(waiting(
             "unused packs are kept: a clone, or this cluster before backup.to changed, has used \

@@ -43,11 +43,9 @@ struct NodeTierReport {
     pub to: Option<String>,
     /// Reason why the node cannot reach the tier now.
     pub access_failure: Option<String>,
-    /// Requests that reads have sent since the process started.
+    /// Totals of the reads since the process started.
     pub read_requests: u64,
-    /// Bytes that they asked for.
     pub read_bytes: u64,
-    /// Reads that have failed.
     pub read_failures: u64,
     /// Time and cause of the last failed read.
     pub last_read_failure: Option<(Timestamp, String)>,
