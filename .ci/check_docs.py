@@ -15,7 +15,8 @@ from pathlib import Path
 
 DOCS = Path("docs")
 SUMMARY = DOCS / "SUMMARY.md"
-WORDS_MAX = 75_000
+WORDS_MAX = 65_000
+DESIGN_WORDS_MAX = 48_000
 START_WORDS_MAX = 6_000
 GENERATED_PAGE = DOCS / "reference/commands.md"
 GENERATED_BLOCK = re.compile(r"<!-- generated .*?<!-- end -->", re.DOTALL)
@@ -106,6 +107,7 @@ def main(site: Path) -> int:
     manual = [file for file in markdown if DOCS in file.parents]
     pages = [file for file in manual if file not in [*POINTERS, SUMMARY]]
     written = [file for file in manual if file.parts[1] != "design" and file != GENERATED_PAGE]
+    design = [file for file in manual if file.parts[1] == "design"]
     start = [file for file in manual if file.parts[1] == "start"]
     # The site repeats each broken link of the Markdown, so it is checked second. It adds
     # redirects, links that leave docs/, and headings whose anchors differ in mdBook.
@@ -117,6 +119,7 @@ def main(site: Path) -> int:
         *stale_pointers(),
         *over_budget("outside docs/design", written, WORDS_MAX),
         *over_budget("in docs/start", start, START_WORDS_MAX),
+        *over_budget("in docs/design", design, DESIGN_WORDS_MAX),
     ]
     for problem in problems:
         print(problem, file=sys.stderr)

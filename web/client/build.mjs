@@ -2,6 +2,7 @@
 // `--test` runs the unit tests, `--test-browser [NAME…]` those in Chromium, `--trial [PORT]` serves the client with invented mail,
 // `--bench webmail|console [SIZE…]` measures it against the program MAILROOK_BIN.
 // `--screenshots` renews the README's pictures of the webmail, also with MAILROOK_BIN.
+// `--failover-picture` renews its picture of a failover, likewise.
 // `--console [PORT https://SERVER]` builds only the admin console, and serves it in front of a server's admin listener.
 // A NAME that ends in `.test.ts` selects a file, also after `--test`.
 import { spawnSync } from "node:child_process";
@@ -318,6 +319,9 @@ if (first === "--test") {
 } else if (first === "--screenshots") {
   await buildClient(dist);
   process.exitCode = await run([join(home, "tests/server/screenshots.ts")], [], [join(home, "../../docs/images")]);
+} else if (first === "--failover-picture") {
+  const script = join(home, "tests/server/failover_picture.py");
+  process.exitCode = spawnSync(script, [join(home, "../../docs/images")], { stdio: "inherit" }).status ?? 1;
 } else if (first === "--console") {
   await buildConsole(join(dist, "console"));
   if (rest.length > 0) process.exitCode = await run([join(home, "tests/server/console-trial.ts")], [], rest);
