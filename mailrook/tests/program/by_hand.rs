@@ -32,12 +32,15 @@ pub struct Node {
     child: Option<Child>,
     /// Additional environment variables of its process.
     pub environment: Vec<(&'static str, &'static str)>,
+    /// Extraction executes the program again, whose libraries may be in root's home directory.
+    pub keeps_root: bool,
 }
 
 impl Node {
     pub fn new(folder: &Path, name: &str, first_port: u16) -> Node {
         let config = folder.join(format!("{name}.toml"));
-        let node = Node { config, first_port, child: None, environment: Vec::new() };
+        let node =
+            Node { config, first_port, child: None, environment: Vec::new(), keeps_root: false };
         let listen = |service| format!("[\"127.0.0.1:{}\"]", node.port(service));
         let text = format!(
             "hostname = \"{name}.example.test\"\ndata_dir = \"{}\"\nuser = \"nobody\"\n[listen]\nsmtp = {}\nsubmission = {}\n\
@@ -158,8 +161,8 @@ impl Node {
     pub fn serve(&mut self) {
         let mut command = mailrook(&[]);
         command.arg("--config").arg(&self.config).arg("serve");
-        if !self.environment.is_empty() {
-            // Only throwaway servers accept these variables.
+        // Only throwaway servers accept the variables.
+        if self.keeps_root || !self.environment.is_empty() {
             command.arg("--keep-root");
         }
         // A new site would filter the tests' mail, which comes from loopback.

@@ -48,7 +48,7 @@ impl ColdSite {
     /// Configures so many machines, and starts none.
     pub fn new(machines: u16, delete_after: &str) -> ColdSite {
         let (site, web) = (Site::new(Machines::new(machines), true), HeldPorts::take(machines));
-        let cold = ColdSite { site, mail: BTreeMap::new(), web };
+        let mut cold = ColdSite { site, mail: BTreeMap::new(), web };
         let to = cold.tier();
         fs::create_dir(&to).unwrap();
         fs::set_permissions(&to, fs::Permissions::from_mode(0o777)).unwrap();
@@ -58,7 +58,8 @@ impl ColdSite {
             "at = \"{hour:02}:00\"\n[connections]\nhttp_proxies = [\"127.0.0.1\"]\n\
              [cold]\nto = {to:?}\nafter = \"1s\"\ndelete_after = \"{delete_after}\"\n"
         );
-        for (port, node) in (cold.web.base..).zip(&cold.site.machines.nodes) {
+        for (port, node) in (cold.web.base..).zip(&mut cold.site.machines.nodes) {
+            node.keeps_root = true;
             let listen = format!("[listen]\nweb = [\"127.0.0.1:{port}\"]");
             let config = fs::read_to_string(node.config()).unwrap().replace("[listen]", &listen);
             fs::write(node.config(), config + &settings).unwrap();
