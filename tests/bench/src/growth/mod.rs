@@ -6,7 +6,7 @@
 //! processes ([`cost`]): first without clients, then under load.
 //!
 //! All nodes share the machine, so the load is small, and processor time is counted instead of
-//! speed. `docs/design/placement.md` has the results.
+//! speed.
 
 mod cost;
 mod load;
