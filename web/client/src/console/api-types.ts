@@ -105,6 +105,8 @@ export interface Operations {
   "backup-run": { request: { id: string }; reply: { backup_run: BackupRun }; read_only: true };
   "backup-prune": { request: { destination?: BackupDestination | null; dry_run?: boolean }; reply: { backup_pruned: BackupPruned }; read_only: false };
   "backup-start-afresh": { request: Record<string, never>; reply: { repository: string | null; started_afresh: boolean }; read_only: false };
+  "cold-status": { request: Record<string, never>; reply: { cold_status: ColdStatus }; read_only: true };
+  "cold-recall": { request: { cancel?: boolean }; reply: { cold_status: ColdStatus }; read_only: false };
   "restore": { request: { step: RestoreStep; user: Address }; reply: { restored: RestoreReply }; read_only: false };
   "status": { request: Record<string, never>; reply: ServerStatus; read_only: true };
   "health": { request: Record<string, never>; reply: { health: ServerHealth }; read_only: true };
@@ -257,6 +259,7 @@ export const READ_OPERATIONS: readonly string[] = [
   "queue-summary",
   "doctor",
   "backup-run",
+  "cold-status",
   "status",
   "health",
   "overview",
@@ -371,6 +374,8 @@ export type ClientDrainStatus = { sessions_until: string | null };
 export type ClusterCaStatus = { fingerprint: string; rotation: string | null };
 export type ClusterNodeStatus = { address: string; certificate_expires: string | null; client_drain: ClientDrainStatus | null; clock_ahead_ms: number | null; copies: number; degraded?: string | null; disk?: NodeDiskStatus | null; disk_free_bytes?: number | null; disk_full: boolean; feature_level_max?: number | null; front: Array<string> | null; id: number; lag: number; latency?: NodeLatency | null; leads: number; name: string; outdated?: boolean; reachable: boolean; reached_by?: string | null; state: string; witness?: boolean; zone: string };
 export type ClusterStatus = { auto_rebalance?: AutoRebalanceStatus | null; ca: ClusterCaStatus | null; copies: number; feature_level: number; feature_level_possible: number | null; few_copies: Array<MissingReplicas>; former_copies?: number | null; groups: Array<RaftGroupStatus>; heal_after_ms: number; healing: Array<string>; losing: Array<NodeLossImpact>; losing_zones?: Array<ZoneLossImpact>; nodes: Array<ClusterNodeStatus>; pair?: PairStatus | null; preferred_zone?: string | null; stuck: Array<BlockedReplicaMoves>; under_replicated: Array<string> };
+export type ColdShardStatus = { cold_bytes: number; failure: string | null; local_bytes: number; packs: number; shard: number; waiting: string | null };
+export type ColdStatus = { after_seconds: number; cold_bytes: number; is_complete: boolean; is_new: boolean; is_recalling: boolean; local_bytes: number; lost_accounts: Array<string>; lost_packs: number; pack_bytes: number; packs: number; read_bytes: number; read_failures: number; read_requests: number; shards: Array<ColdShardStatus>; to: string | null; unknown_directories: Array<string>; unknown_packs: number };
 export type ConsoleSession = { grant: RoleGrant; name: string; node: string; operations: Array<string> };
 export type DamagedMessage = { account: string; mailbox: string; uid: number };
 export type Declaration = { site: DeclaredQuota } | { domain: DeclaredDomain } | { account: DeclaredAccount } | { alias: DeclaredAlias } | { rule: NewRule };
@@ -586,7 +591,7 @@ export type Secret = string;
 export type SenderBacklog = { held: number; jobs: number; oldest_age_ms: number; recipients: number; sender: Address | null; user: string | null };
 export type SendingReply = { changed: boolean; hold: HoldInfo | null; limits: PerLimit_LimitInfo; owner: ScriptOwner } | { omitted: number; owners: Array<OwnerLimits> } | { changed: boolean; hold: HoldInfo | null; user: Address } | { holds: Array<HoldInfo>; omitted: number } | { changed: boolean; relay: RelayInfo; warning?: string | null } | { omitted: number; relays: Array<RelayInfo> };
 export type ServerHealth = { not_ready_because: Array<string>; not_synced_because?: Array<string> | null; ready: boolean; usable: boolean };
-export type ServerStatus = { account_sync?: AccountSyncStatus | null; backup?: BackupStatus | null; catch_ups?: Array<ReplicaCatchUp>; certificates: Array<CertificateInfo>; cluster: ClusterStatus | null; cluster_unreached: LocalClusterView | null; draining: boolean; failed_orders?: Array<FailedOrderInfo>; hostname: Domain; listeners: Array<ListenerInfo>; memory?: Array<NodeMemory>; migrations?: MigrationSummary | null; node: unknown; not_ready_because: Array<string>; pid: number; queue: QueueOverview | null; ready: boolean; refuses: Array<string>; reported_problems?: Array<Finding>; scrub?: ScrubStatus | null; upgrade?: UpgradeStatus | null; uptime_seconds: number; version: string };
+export type ServerStatus = { account_sync?: AccountSyncStatus | null; backup?: BackupStatus | null; catch_ups?: Array<ReplicaCatchUp>; certificates: Array<CertificateInfo>; cluster: ClusterStatus | null; cluster_unreached: LocalClusterView | null; cold?: ColdStatus | null; draining: boolean; failed_orders?: Array<FailedOrderInfo>; hostname: Domain; listeners: Array<ListenerInfo>; memory?: Array<NodeMemory>; migrations?: MigrationSummary | null; node: unknown; not_ready_because: Array<string>; pid: number; queue: QueueOverview | null; ready: boolean; refuses: Array<string>; reported_problems?: Array<Finding>; scrub?: ScrubStatus | null; upgrade?: UpgradeStatus | null; uptime_seconds: number; version: string };
 export type SessionDetail = { session: SessionInfo; stalls: Array<SessionStall> };
 export type SessionInfo = { backend?: string | null; command: string | null; ended: string | null; id: string; lasting_ms: number; leader: string | null; mailbox: string | null; node: string; originating_ip?: string | null; peer: string; received_bytes: number; replayed: number; resumed: number; sent_bytes: number; service: string; shard: number | null; since: string; tls: boolean; user: string | null };
 export type SessionPage = { browsers: Array<BrowserSessionInfo>; browsers_incomplete?: string | null; next: string | null; sessions: Array<SessionInfo>; unreached: Array<UnreachedNode> };
@@ -609,7 +614,7 @@ export type SignInRequest = { address: string; code?: Secret | null; password: S
 export type SsoBindingInfo = { access_token_subject: string | null; admitted_subjects: Array<string>; id_token_subject: string | null; issuer: string | null };
 export type StepOutcome = "changed" | "unchanged" | "failed" | "planned";
 export type StoredMessageInfo = { digest: string; id: string; uid: number };
-export type Subsystem = "acme" | "backend" | "backup" | "capacity" | "certificate" | "clock" | "configuration" | "disk" | "filter" | "ldap" | "load" | "log" | "migration" | "oauth" | "queue" | "replica" | "sending" | "server";
+export type Subsystem = "acme" | "backend" | "backup" | "capacity" | "certificate" | "clock" | "cold" | "configuration" | "disk" | "filter" | "ldap" | "load" | "log" | "migration" | "oauth" | "queue" | "replica" | "sending" | "server";
 export type SuspensionInfo = { reason: string | null; since: string };
 export type Timestamp = number;
 export type TlsFailure = { domain: Domain; mx: string | null; reporter: string; result: string | null; sessions: number };
