@@ -28,6 +28,7 @@ fn cold_attachments_survive_an_outage_a_lost_pack_a_move_and_a_recall() {
     let mut cold = ColdSite::new(3, "1s");
     cold.site.form(0..3);
     cold.store_mail();
+    cold.until_document_is_found();
     let status = cold.until("local parts", |status| status["local_bytes"].as_u64() > Some(0));
     assert!(status["cold_bytes"] == 0 && cold.packs().is_empty(), "{status}");
 
@@ -102,7 +103,12 @@ fn cluster_is_restored_although_the_cold_tier_is_gone() {
     cold.site.node().until_ready();
     USERS.into_iter().for_each(|user| cold.assert_mail_is_exact(user));
     cold.until_document_is_found();
-    cold.until("no cold parts", |status| status["cold_bytes"] == 0);
+
+    fs::remove_file(cold.tier()).unwrap();
+    fs::create_dir(cold.tier()).unwrap();
+    cold.site.back_up();
+    cold.until_moved();
+    USERS.into_iter().for_each(|user| cold.assert_mail_is_exact(user));
 }
 
 /// All three nodes are replaced, so that the search cannot use the index of an original one.
@@ -112,6 +118,7 @@ fn replaced_nodes_find_a_cold_document_without_the_tier() {
     let mut cold = ColdSite::new(6, "1s");
     cold.site.form(0..3);
     cold.store_mail();
+    cold.until_indexed(0..3);
     cold.site.back_up();
     cold.until_moved();
     cold.without_tier(|cold| {
@@ -136,6 +143,11 @@ fn replaced_nodes_find_a_cold_document_without_the_tier() {
 #[ignore = "needs --long"]
 fn pair_deletes_no_pack_between_a_failover_and_its_merge() {
     let mut cold = ColdSite::new(2, "1h");
+    // `recover` refuses files that belong to root.
+    for node in &mut cold.site.machines.nodes {
+        node.keeps_root = false;
+        node.configure("[search]\nattachments = false\n");
+    }
     cold.site.form(0..1);
     cold.site.machines.join(1, 0);
     cold.site.machines.nodes[1].until_started();

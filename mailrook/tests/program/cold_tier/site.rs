@@ -56,6 +56,7 @@ impl ColdSite {
         let hour = (Utc::now() + TimeDelta::hours(12)).hour();
         let settings = format!(
             "at = \"{hour:02}:00\"\n[connections]\nhttp_proxies = [\"127.0.0.1\"]\n\
+             [imap]\nsearch_visible_text = true\nbody_cache = \"0B\"\n\
              [cold]\nto = {to:?}\nafter = \"1s\"\ndelete_after = \"{delete_after}\"\n"
         );
         for (port, node) in (cold.web.base..).zip(&mut cold.site.machines.nodes) {
@@ -84,7 +85,6 @@ impl ColdSite {
             self.append(user, Letter::new(&noise(&format!("large {user}"), LARGE_LEN)));
         }
         self.append(USERS[0], Letter::new(&fs::read(DOCUMENT).unwrap()));
-        self.until_document_is_found();
     }
 
     /// Adds a message to an inbox, and returns its number.
@@ -168,7 +168,8 @@ impl ColdSite {
                 let is_empty = page.contains("\nmailrook_word_index_backlog 0\n")
                     && !page.contains("\nmailrook_word_index_messages_total 0\n");
                 streak = if is_empty { streak + 1 } else { 0 };
-                streak >= 20
+                let lines = page.lines().filter(|line| line.starts_with("mailrook_word_index"));
+                (streak >= 20).then_some(()).ok_or_else(|| format!("{:?}", Vec::from_iter(lines)))
             })
             .unwrap();
         }
