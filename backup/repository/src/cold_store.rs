@@ -1,9 +1,9 @@
 //! Packs of the cold tier, on the storage code of backups.
 //!
 //! ```text
-//! format                     one line that marks the location as a cold tier
-//! packs/DIRECTORY/NAME       a pack
-//! claims/CLUSTER/REPOSITORY  rewritten while a copy of the cluster with this backup repository runs
+//! format                one line that marks the location as a cold tier
+//! packs/DIRECTORY/NAME  a pack
+//! claims/CLUSTER/NAME   one for each copy of the cluster, which keeps replacing it under a new name
 //! ```
 //!
 //! Without the marker, the location is an unmounted disk or a wrong bucket. Nothing is then
@@ -99,32 +99,39 @@ impl ColdStore {
         storage.write(FORMAT_FILE, format!("{MARKER}\n").into()).map_err(unavailable)
     }
 
-    /// Records that the copy of `cluster` that backs up to `repository` uses the tier now.
+    /// Records that a copy of `cluster` uses the tier now: writes the last of its `own` claims, and
+    /// removes the others.
     ///
     /// # Errors
     /// The storage fails.
-    pub fn claim(&self, cluster: u128, repository: &str) -> Result<(), TierError> {
-        let name = format!("claims/{cluster:032x}/{repository}");
-        self.checked()?.writes.write(&name, Bytes::from_static(b"\n")).map_err(unavailable)
+    pub fn claim(&self, cluster: u128, own: &[String]) -> Result<(), TierError> {
+        let Some((new, former)) = own.split_last() else { return Ok(()) };
+        let (writes, folder) = (&self.checked()?.writes, format!("claims/{cluster:032x}"));
+        writes.write(&format!("{folder}/{new}"), Bytes::from_static(b"\n")).map_err(unavailable)?;
+        let mut former = former.iter();
+        former.try_for_each(|name| writes.remove(&format!("{folder}/{name}"))).map_err(unavailable)
     }
 
-    /// True if a copy of `cluster` with another repository has claimed the tier `within` this time
-    /// before the last claim of `repository`, or since. Only the storage's clock counts.
+    /// True if another copy of `cluster` has claimed the tier `within` this time before the last of
+    /// the `own` claims, or since. Only the storage's clock counts.
     ///
     /// # Errors
     /// The storage fails.
     pub fn has_other_claim(
         &self,
         cluster: u128,
-        repository: &str,
+        own: &[String],
         within: Duration,
     ) -> Result<bool, TierError> {
         let claims = self.checked()?.reads.list(&format!("claims/{cluster:032x}"), "");
         let claims = claims.map_err(unavailable)?;
-        let own = claims.iter().find(|claim| claim.name == repository);
+        let newest_ms = |is_own: bool| {
+            let claims = claims.iter().filter(|claim| own.contains(&claim.name) == is_own);
+            claims.map(|claim| claim.modified_ms).max()
+        };
         let within_ms = i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
-        let since_ms = own.map_or(i64::MIN, |own| own.modified_ms.saturating_sub(within_ms));
-        Ok(claims.iter().any(|claim| claim.name != repository && claim.modified_ms >= since_ms))
+        let since_ms = newest_ms(true).map_or(i64::MIN, |own| own.saturating_sub(within_ms));
+        Ok(newest_ms(false).is_some_and(|other| other >= since_ms))
     }
 
     /// Removes the temporary files that killed writers left more than a day ago.
@@ -239,21 +246,27 @@ mod tests {
     }
 
     #[test]
-    fn claim_of_another_repository_counts_until_it_is_stale() {
+    fn claim_of_a_clone_counts_until_it_is_stale() {
         let (folder, hour) = (tempfile::tempdir().unwrap(), Duration::from_secs(3_600));
         let store = open(folder.path());
         store.initialise().unwrap();
-        let is_shared = |repository, within| store.has_other_claim(7, repository, within).unwrap();
-        store.claim(8, "restored").unwrap();
-        store.claim(7, "original").unwrap();
-        assert!(!is_shared("original", hour) && is_shared("clone", hour));
-        store.claim(7, "clone").unwrap();
-        assert!(is_shared("original", hour) && is_shared("clone", hour));
+        let is_shared = |own: &[String], within| store.has_other_claim(7, own, within).unwrap();
+        // Both copies have the claim from before the cloning.
+        let [original, clone] = [["a", "b"], ["a", "c"]].map(|names| names.map(String::from));
+        store.claim(8, &["restored".to_owned()]).unwrap();
+        store.claim(7, &original[..1]).unwrap();
+        assert!(!is_shared(&original, hour));
+        store.claim(7, &original).unwrap();
+        assert!(!is_shared(&original, hour) && is_shared(&clone[..1], hour));
+        store.claim(7, &clone).unwrap();
+        assert!(is_shared(&original, hour) && is_shared(&clone, hour));
 
-        let stopped = fs::File::open(folder.path().join(format!("claims/{:032x}/original", 7)));
-        stopped.unwrap().set_modified(std::time::SystemTime::now() - 2 * hour).unwrap();
-        assert!(!is_shared("clone", hour) && is_shared("clone", 3 * hour));
-        assert!(is_shared("original", hour));
+        let claims = folder.path().join(format!("claims/{:032x}", 7));
+        assert_eq!(fs::read_dir(&claims).unwrap().count(), 2);
+        let stopped = fs::File::open(claims.join("b")).unwrap();
+        stopped.set_modified(std::time::SystemTime::now() - 2 * hour).unwrap();
+        assert!(!is_shared(&clone, hour) && is_shared(&clone, 3 * hour));
+        assert!(is_shared(&original, hour));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! The backup coordinator gives it: only that node is sure to reach the repository, and may record
 //! a rollback that the check finds.
 
-use std::{sync::Arc, time::Duration};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use mailrook_backup::BackupWriter;
 use mailrook_cluster::PairState;
@@ -12,7 +12,10 @@ use mailrook_tiering::Interruption;
 use mailrook_types::ShardId;
 use tokio::time::timeout;
 
-use super::tier::{Tier, waiting};
+use super::{
+    record::TierRecord,
+    tier::{Tier, waiting},
+};
 use crate::{
     BackupService,
     error::{ServiceError, SettingsError, TaskError},
@@ -25,6 +28,9 @@ pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval at which the coordinator renews the cluster's claim in the tier.
 pub const CLAIM_EVERY: Duration = Duration::from_secs(600);
+
+/// Number of recorded claims. After more failed renewals, the last written one counts as a clone's.
+const CLAIMS_MAX: usize = 8;
 
 /// Signs of another history.
 #[derive(Default)]
@@ -51,21 +57,31 @@ impl HistoryFacts {
     }
 }
 
-/// Returns the id of the repository with the last snapshot, which tells a clone from its original.
-pub fn claimant(tier: &Arc<Tier>) -> Result<String, Interruption> {
-    let records = tier.wait(|tier| async move { tier.backups.shared().records().await })?;
-    let last = records.map_err(waiting)?.last;
-    last.and_then(|last| last.repository).ok_or_else(|| waiting("there is no backup yet"))
+/// Replaces the cluster's claim with one of a new name, which it records first. Blocks.
+pub fn renew_claim(tier: &Arc<Tier>) -> Result<(), Box<dyn Error>> {
+    let name = format!("{:016x}", getrandom::u64().map_err(|error| error.to_string())?);
+    let record = tier.wait(|tier| async move {
+        let add = |record: &mut TierRecord| {
+            record.claims.push(name.clone());
+            record.claims.drain(..record.claims.len().saturating_sub(CLAIMS_MAX));
+        };
+        TierRecord::update(tier.directory(), tier.backups.cluster, add).await?;
+        TierRecord::read(tier.directory(), tier.backups.cluster).await
+    })??;
+    Ok(tier.store.claim(tier.backups.cluster, &record.claims)?)
 }
 
-/// Fails while a clone or its original, with a repository of its own, may use the packs. Blocks.
+/// Fails while a clone or its original may use the packs. Blocks.
 pub fn check_claims(tier: &Arc<Tier>) -> Result<(), Interruption> {
+    let cluster = tier.backups.cluster;
+    let record =
+        tier.wait(|tier| async move { TierRecord::read(tier.directory(), cluster).await })?;
     // A claim outlasts several missed renewals.
     let within = tier.config.delete_after.0.max(6 * CLAIM_EVERY);
-    match tier.store.has_other_claim(tier.backups.cluster, &claimant(tier)?, within)? {
+    match tier.store.has_other_claim(cluster, &record.map_err(waiting)?.claims, within)? {
         true => Err(waiting(
-            "unused packs are kept: a clone, or this cluster before backup.to changed, has used \
-             the tier within cold.delete_after",
+            "unused packs are kept: a clone, or this cluster before a rollback, has used the tier \
+             within cold.delete_after",
         )),
         false => Ok(()),
     }

@@ -16,7 +16,7 @@ use mailrook_types::Feature;
 use tracing::warn;
 
 use super::{
-    deletion::{CLAIM_EVERY, claimant},
+    deletion::{CLAIM_EVERY, renew_claim},
     record::TierRecord,
     tier::Tier,
 };
@@ -78,12 +78,10 @@ pub fn run(tier: &Arc<Tier>) {
         } else if is_usable && surveyed.is_none_or(|at| at.elapsed() >= SURVEY_EVERY) {
             // A failure that lasts shows in the probe, or in the rounds.
             surveyed = survey(tier).map(|()| Instant::now());
-            if claimed.is_none_or(|at| at.elapsed() >= CLAIM_EVERY)
-                && let Ok(repository) = claimant(tier)
-            {
-                match tier.store.claim(tier.backups.cluster, &repository) {
-                    Ok(()) => claimed = Some(Instant::now()),
-                    Err(error) => warn!(%error, "cannot claim the cold tier; will retry"),
+            if claimed.is_none_or(|at| at.elapsed() >= CLAIM_EVERY) {
+                claimed = Some(Instant::now());
+                if let Err(error) = renew_claim(tier) {
+                    warn!(%error, "cannot claim the cold tier; will retry");
                 }
             }
             if swept.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {

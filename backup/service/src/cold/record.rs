@@ -15,6 +15,8 @@ pub struct TierRecord {
     /// Values of `cold.to` that have had a marker. They never get a second one.
     pub initialised: BTreeSet<String>,
     pub is_recalling: bool,
+    /// Names of the latest claims in the tier, oldest first. A clone's soon differ from its original's.
+    pub claims: Vec<String>,
 }
 
 impl TierRecord {
