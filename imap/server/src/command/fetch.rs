@@ -723,6 +723,10 @@ impl<'s> Fetcher<'s> {
                     Err(CommandError::Store(error)) if error.is_tier_failure() => {
                         tier_failure = Some(CommandError::Store(error));
                     }
+                    Err(CommandError::Connection(error)) if is_caused_by_tier(&error) => {
+                        self.withheld.insert_range(uid..=Uid::MAX);
+                        return Err(CommandError::Connection(error));
+                    }
                     printed => printed?,
                 }
             }
@@ -750,6 +754,11 @@ impl<'s> Fetcher<'s> {
         }
         Ok(())
     }
+}
+
+/// True if the cold tier has failed within a literal.
+fn is_caused_by_tier(error: &std::io::Error) -> bool {
+    error.get_ref().and_then(|cause| cause.downcast_ref()).is_some_and(StoreError::is_tier_failure)
 }
 
 impl FetchPlan<'_> {

@@ -420,3 +420,19 @@ async fn failed_attachment_is_omitted_and_its_message_stays_unseen() {
         assert!(lines.iter().any(|line| line.trim_end() == unseen), "{lines:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn message_that_the_tier_cuts_short_stays_unseen() {
+    let rig = Rig::new().await;
+    rig.add_raw([with_attachments(), "Subject: new\r\n\r\nnew text\r\n".to_owned()]).await;
+    rig.twin.set_tier_outage(300_000..310_000, Duration::ZERO);
+    let mut imap = rig.selected().await;
+    imap.send(b"a1 FETCH 1:2 BODY[]\r\n").await;
+    while let Some(line) = imap.line().await {
+        assert!(!line.starts_with("a1 "), "{line}");
+    }
+    let mut imap = rig.selected().await;
+    imap.send(b"a2 SEARCH UNSEEN\r\n").await;
+    let lines = imap.lines_until("a2 ").await;
+    assert!(lines.iter().any(|line| line.trim_end() == "* SEARCH 1 2"), "{lines:?}");
+}

@@ -407,7 +407,7 @@ impl<'s> FetchedMessage<'s> {
         let retry_timeout = self.body.context.settings.literal_retry_timeout;
         self.read(span, at, retry_timeout).await.map_err(|error| {
             tracing::warn!(%error, "cannot read the rest of a message; closing the connection");
-            CommandError::Connection(std::io::Error::other("incomplete message"))
+            CommandError::Connection(std::io::Error::other(error))
         })
     }
 
