@@ -169,6 +169,11 @@ pub trait Mailstore: Send + Sync + 'static {
         self.read_body(account, hash, range.start, range.end)
     }
 
+    /// False if no body can have cold parts.
+    fn may_have_cold_tier(&self) -> bool {
+        true
+    }
+
     /// Returns a prefetcher for one download; `None` if the store cannot prefetch.
     fn body_prefetcher(&self, _account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {
         None

@@ -475,6 +475,10 @@ impl Mailstore for StoreClient {
         self.body_now(account, hash, range.start, range.end, wait).boxed()
     }
 
+    fn may_have_cold_tier(&self) -> bool {
+        self.cold().store().is_ok()
+    }
+
     fn body_prefetcher(&self, account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {
         Some(Box::new(Download::new(self.clone(), account)))
     }

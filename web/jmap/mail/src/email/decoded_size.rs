@@ -13,14 +13,18 @@ const WHOLE_MAX: usize = 256 << 10;
 
 /// Known sizes of a message's base64 parts, by the offsets of their bodies.
 #[derive(Debug, Default)]
-pub(crate) struct PartSizes(pub(crate) BTreeMap<u32, u64>);
+pub(crate) struct PartSizes {
+    pub(crate) known: BTreeMap<u32, u64>,
+    /// True if attachments may be cold. Each is then read by itself, which is slower.
+    pub(crate) may_be_cold: bool,
+}
 
 impl PartSizes {
     /// True if the part has no stored size, and is large or may be cold. It needs [`count_base64`].
     pub(crate) fn needs_count(&self, part: &BodyPart) -> bool {
-        let is_text = part.content != PartContent::Basic;
+        let may_be_cold = self.may_be_cold && part.content == PartContent::Basic;
         self.known(part).is_none()
-            && body_range(part).len() > if is_text { WHOLE_MAX } else { ATTACHMENT_LEN_MIN - 1 }
+            && body_range(part).len() > if may_be_cold { ATTACHMENT_LEN_MIN - 1 } else { WHOLE_MAX }
             && part.fields.encoding.eq_ignore_ascii_case("base64")
     }
 
@@ -41,7 +45,7 @@ impl PartSizes {
     fn known(&self, part: &BodyPart) -> Option<u64> {
         match is_unencoded(part) {
             true => Some(body_range(part).len() as u64),
-            false => self.0.get(&part.body_start).copied(),
+            false => self.known.get(&part.body_start).copied(),
         }
     }
 }

@@ -135,6 +135,10 @@ impl EmailReader<'_> {
         let blob = BlobId::message(email.message);
         let mut message = Message::stored(blob, stored.prefix.clone(), detail);
         message.use_summary(DetailSummary::of(&stored.detail), self.fields);
+        let store = &*self.methods.store;
+        if store.may_have_cold_tier() {
+            message.expect_cold_parts();
+        }
         let ranges = message.plan(self.fields).merge(stored.body_size);
         let len: usize = ranges.iter().map(ExactSizeIterator::len).sum();
         let all = self.body_bytes.fetch_add(len as u64, Ordering::Relaxed) + len as u64;
@@ -142,7 +146,6 @@ impl EmailReader<'_> {
             let text = "the bodies of these emails are too large for one call: request fewer, or set \"maxBodyValueBytes\"";
             return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
         }
-        let store = &*self.methods.store;
         match self.read_body(&mut message, stored.hash, ranges).await {
             Ok(()) => {}
             // The email may have been destroyed: its body is deleted some time later.

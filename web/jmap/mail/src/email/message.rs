@@ -82,7 +82,7 @@ impl Message {
 
     /// Takes as much as possible of what `fields` need from the stored summary.
     pub(crate) fn use_summary(&mut self, summary: DetailSummary<'_>, fields: &EmailFields) {
-        self.sizes.0.extend(summary.part_sizes());
+        self.sizes.known.extend(summary.part_sizes());
         let header_len = self.prefix.len() + header_range(&self.structure).len();
         if !self.needs_header(fields) || header_len > LONG_HEADER {
             return;
@@ -96,6 +96,11 @@ impl Message {
             }
         }
         self.summarized_header = summary.header_with(names.as_slice()).map(<[u8]>::to_vec);
+    }
+
+    /// Keeps attachments out of [`Message::plan`], because they may be cold.
+    pub(crate) fn expect_cold_parts(&mut self) {
+        self.sizes.may_be_cold = true;
     }
 
     /// Ranges of the body that `fields` need.
@@ -134,7 +139,7 @@ impl Message {
         self.body = body;
     }
 
-    /// Bodies of the large or binary base64 parts whose sizes `fields` need, but that are not stored.
+    /// Bodies of the large or possibly cold base64 parts whose sizes `fields` need, but that are not stored.
     pub(crate) fn uncounted_parts(&self, fields: &EmailFields) -> Vec<Range<u32>> {
         let mut properties = fields.body_properties.iter();
         if !properties.any(|(_, property)| matches!(property, BodyProperty::Size)) {
@@ -147,7 +152,7 @@ impl Message {
 
     /// Supplies the size of one of the [`Message::uncounted_parts`].
     pub(crate) fn set_part_size(&mut self, body_start: u32, size: u64) {
-        self.sizes.0.insert(body_start, size);
+        self.sizes.known.insert(body_start, size);
     }
 
     /// Parts whose body properties are requested.
