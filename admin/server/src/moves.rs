@@ -94,7 +94,9 @@ impl RequestHandler {
         let Some(cold) = self.host.cold().filter(|_| is_on) else {
             return Ok(());
         };
-        let (cold_bytes, status) = (cold.status().await.cold_bytes, self.cluster_status().await?);
+        let (tier, status) = (cold.status().await, self.cluster_status().await?);
+        // A new leader has not counted yet.
+        let cold_bytes = if tier.is_complete { tier.cold_bytes } else { u64::MAX };
         let mut added = BTreeMap::<&String, u64>::new();
         for (to, records) in wanted {
             let moving = records.iter().filter(|record| record.shard != *to).cloned().collect();
