@@ -121,6 +121,13 @@ impl RequestHandler {
         {
             crate::cold::check_location_is_unused(&cold.status().await)?;
         }
+        if changes.iter().any(|change| change.name.starts_with("cold."))
+            && let (Some(cold), Ok(config)) = (self.host.cold(), host.source().config(new))
+        {
+            let unusable =
+                |why| format!("nothing was changed: the cold tier cannot be used: {why}");
+            cold.check_access(&config, dry_run).await.map_err(|why| refused(&unusable(why)))?;
+        }
         if !dry_run {
             let stored = StoredSettings::replace(&*self.directory, revision, new.clone()).await?;
             stored.ok_or_else(outdated)?;

@@ -83,6 +83,28 @@ fn cold_attachments_survive_an_outage_a_lost_pack_a_move_and_a_recall() {
 }
 
 #[test]
+fn cold_tier_that_cannot_be_used_is_refused() {
+    let mut cold = ColdSite::new(1, "1s");
+    let (tier, file) = (cold.tier(), cold.site.node().config().to_owned());
+    let config = fs::read_to_string(&file).unwrap();
+    fs::write(file, config.replace(&format!("to = {tier:?}\n"), "")).unwrap();
+    cold.site.form(0..1);
+    let (node, to) = (cold.site.node(), tier.to_str().unwrap());
+    node.until_ready();
+    let unmounted = format!("{to}/unmounted/cold");
+    let said = node.refused(&["config", "set", "cold.to", &unmounted, "--yes"]);
+    assert!(said.contains("nothing was changed") && said.contains("does not exist"), "{said}");
+    fs::write(tier.join("format"), "backups").unwrap();
+    let said = node.refused(&["config", "set", "cold.to", to, "--yes"]);
+    assert!(said.contains("holds other data"), "{said}");
+    fs::remove_file(tier.join("format")).unwrap();
+    node.done(&["config", "set", "cold.to", to, "--dry-run"]);
+    assert_eq!(fs::read_dir(&tier).unwrap().count(), 0);
+    node.done(&["config", "set", "cold.to", to, "--yes"]);
+    cold.until("the tier", |status| status["to"] == to);
+}
+
+#[test]
 #[ignore = "needs --long"]
 fn cluster_is_restored_although_the_cold_tier_is_gone() {
     let mut cold = ColdSite::new(2, "1s");

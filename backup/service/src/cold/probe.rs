@@ -5,20 +5,24 @@ use std::{
     collections::BTreeSet,
     error::Error,
     sync::Arc,
+    thread,
     time::{Duration, Instant},
 };
 
+use mailrook_backup::ColdStore;
 use mailrook_cold::PackStore;
+use mailrook_config::ColdConfig;
 use mailrook_mailbox::PackId;
 use mailrook_store_api::{DirectoryCalls as _, Mailstore, StoreError, meta::meta_query};
 use mailrook_supervisor::meter_blocking;
 use mailrook_types::Feature;
+use tokio::{sync::oneshot, time::timeout};
 use tracing::warn;
 
 use super::{
     deletion::{CLAIM_EVERY, renew_claim},
     record::TierRecord,
-    tier::Tier,
+    tier::{Tier, target},
 };
 
 const PROBE_EVERY: Duration = Duration::from_secs(4);
@@ -55,13 +59,13 @@ pub fn no_response() -> String {
 
 pub fn run(tier: &Arc<Tier>) {
     let Some(to) = &tier.config.to else { return };
-    let (mut target, mut surveyed, mut swept) = (None, None::<Instant>, None::<Instant>);
+    let (mut in_use, mut surveyed, mut swept) = (None, None::<Instant>, None::<Instant>);
     let mut claimed = None::<Instant>;
     let mut step = || {
         // After a failure too, because the CA file may have changed.
-        let current = tier.target(to);
-        if target.as_ref() != Some(&current) || tier.probe.lock().failure.is_some() {
-            tier.store.set_target(target.insert(current).clone());
+        let current = target(&tier.config, to);
+        if in_use.as_ref() != Some(&current) || tier.probe.lock().failure.is_some() {
+            tier.store.set_target(in_use.insert(current).clone());
         }
         tier.probe.lock().begun = Some(Instant::now());
         let failure = probe(tier, to).err().map(|error| error.to_string());
@@ -96,6 +100,29 @@ pub fn run(tier: &Arc<Tier>) {
             return;
         }
     }
+}
+
+/// Probes the location of settings that are about to be stored, unless only their times are new.
+pub async fn try_settings(tier: &Tier, config: ColdConfig, dry_run: bool) -> Result<(), String> {
+    let (after, delete_after) = (tier.config.after, tier.config.delete_after);
+    let is_in_use = ColdConfig { after, delete_after, ..config.clone() } == tier.config;
+    let Some(to) = config.to.clone().filter(|_| !is_in_use) else { return Ok(()) };
+    let record = TierRecord::read(tier.directory(), tier.backups.cluster).await;
+    let is_new = !record.map_err(|error| error.to_string())?.initialised.contains(&to);
+    let (reply, outcome) = oneshot::channel();
+    let probe = move || {
+        let store = ColdStore::default();
+        store.set_target(target(&config, &to));
+        let _ = reply.send(match (is_new, dry_run) {
+            (false, _) => store.check_marker(),
+            (true, true) => store.has_marker().map(drop),
+            (true, false) => store.initialise(),
+        });
+    };
+    // A thread of the runtime's pool would delay the shutdown if it hung.
+    thread::Builder::new().spawn(probe).map_err(|error| error.to_string())?;
+    let outcome = timeout(PROBE_TIMEOUT, outcome).await.ok().and_then(Result::ok);
+    outcome.ok_or_else(no_response)?.map_err(|error| error.to_string())
 }
 
 /// Checks the marker, or writes it if this cluster has never seen one there.

@@ -8,13 +8,16 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{ColdShardStatus, ColdStatus, Finding, Severity, Subsystem};
 use mailrook_admin_host::{AdminError, ColdHost};
+use mailrook_config::Config;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::{AccountDirectory as _, DirectoryCalls as _, Mailstore, meta::meta_query};
 use mailrook_tiering::TierReport;
 use mailrook_types::{Domain, Feature, FeatureDisabled, ShardId, Timestamp};
 use tokio::time::{Instant, timeout_at};
 
-use super::{ColdService, NodeTierReport, peers::ColdRequest, record::TierRecord};
+use super::{
+    ColdService, NodeTierReport, peers::ColdRequest, probe, record::TierRecord, tier::tier_config,
+};
 
 /// Time for all reads of the directory, which leaves a scrape within its timeout.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -83,8 +86,11 @@ impl ColdService {
         let mut shards = BTreeMap::new();
         let own = (tier.backups.name.clone(), own);
         for (node, mut report) in [own].into_iter().chain(reports.into_iter().flatten()) {
-            for failure in report.shards.values_mut().filter_map(|shard| shard.failure.as_mut()) {
-                *failure = format!("{failure} (on {node})");
+            let outage =
+                report.access_failure.map(|why| format!("{node} cannot reach the tier: {why}"));
+            for shard in report.shards.values_mut() {
+                shard.failure = shard.failure.take().map(|why| format!("{why} (on {node})"));
+                shard.waiting = outage.clone().or(shard.waiting.take());
             }
             status.to = status.to.or(report.to);
             status.unknown_directories.extend(report.unknown_directories);
@@ -123,6 +129,11 @@ impl ColdService {
 impl ColdHost for ColdService {
     fn status(&self) -> BoxFuture<'_, ColdStatus> {
         Box::pin(self.collect_status())
+    }
+
+    fn check_access(&self, config: &Config, dry_run: bool) -> BoxFuture<'_, Result<(), String>> {
+        let (tier, config) = (self.tier(), tier_config(config));
+        Box::pin(async move { probe::try_settings(&tier, config, dry_run).await })
     }
 
     fn recall(&self, is_recalling: bool) -> BoxFuture<'_, Result<(), AdminError>> {

@@ -44,12 +44,11 @@ impl Tier {
         runtime: Handle,
         config: &Config,
     ) -> Arc<Tier> {
-        let to = config.cold.to.clone().filter(|_| AgreementScope::Mail.includes(config));
         let (end, ended) = ShutdownTrigger::new();
         let tier = Tier {
             backups,
             other_members: others,
-            config: ColdConfig { to, ..config.cold.clone() },
+            config: tier_config(config),
             store: Arc::default(),
             probe: Mutex::default(),
             shards: Mutex::default(),
@@ -60,17 +59,11 @@ impl Tier {
             runtime,
         };
         let store = tier.config.to.as_ref().map(|to| {
-            tier.store.set_target(tier.target(to));
+            tier.store.set_target(target(&tier.config, to));
             Arc::clone(&tier.store) as Arc<dyn PackStore>
         });
         tier.directory().cold().set_store(store);
         Arc::new(tier)
-    }
-
-    /// Builds the location, with the current content of the secret's file.
-    pub fn target(&self, to: &str) -> Result<BackupTarget, String> {
-        let target = job::cold_access(&self.config).and_then(|s3| job::target(to, &s3));
-        target.map_err(|error| error.to_string())
     }
 
     pub fn directory(&self) -> &StoreClient {
@@ -134,6 +127,18 @@ impl Tier {
     pub fn sleep(self: &Arc<Self>, time: Duration) -> bool {
         self.wait(|_| async move { tokio::time::sleep(time).await }).is_ok()
     }
+}
+
+/// Returns the tier's settings, without `to` on a node that never reads mail.
+pub fn tier_config(config: &Config) -> ColdConfig {
+    let to = config.cold.to.clone().filter(|_| AgreementScope::Mail.includes(config));
+    ColdConfig { to, ..config.cold.clone() }
+}
+
+/// Builds the location, with the current content of the secret's file.
+pub fn target(config: &ColdConfig, to: &str) -> Result<BackupTarget, String> {
+    let target = job::cold_access(config).and_then(|s3| job::target(to, &s3));
+    target.map_err(|error| error.to_string())
 }
 
 pub fn waiting(reason: impl Display) -> Interruption {
