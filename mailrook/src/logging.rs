@@ -116,7 +116,7 @@ fn directives(level: LogLevel) -> String {
         LogLevel::Error => format!("error,{DUMPING}"),
         LogLevel::Warn => format!("warn,{DUMPING}"),
         LogLevel::Info => {
-            format!("info,{DUMPING},raft_engine=warn,hyper=warn,axum=warn,rustls=warn")
+            format!("info,{DUMPING},raft_engine=warn,hyper=warn,axum=warn,rustls=warn,object_store=warn")
         }
         LogLevel::Debug => "debug,openraft=info,hickory_net=info,hickory_proto=info,raft_engine=info,hyper=info,h2=info,rustls=info"
             .to_owned(),
