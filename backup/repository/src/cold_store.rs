@@ -277,6 +277,7 @@ mod tests {
             let store = open(folder.path());
             assert!(store.initialise().is_err(), "{name}");
             assert!(store.write(pack(1), Bytes::new()).is_err(), "{name}");
+            assert_eq!(store.read(pack(1), 0..1).unwrap_err().pack(), None, "{name}");
             assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "{name}");
         }
     }

@@ -157,6 +157,7 @@ async fn hung_store_holds_bounded_slots_and_is_not_waited_for_twice() {
         time::advance(PAUSE).await;
     }
     assert!(reader.take_suspects().is_empty());
+    time::timeout(Duration::from_secs(5), reader.stalled()).await.unwrap();
 
     time::resume();
     *store.is_hung.lock() = false;
