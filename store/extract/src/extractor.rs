@@ -105,6 +105,8 @@ impl Extractor {
         let _turn = self.turn.lock().await;
         let mut child = command
             .env_clear()
+            // The child is this program, so it needs the same shared libraries.
+            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
