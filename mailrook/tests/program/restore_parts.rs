@@ -195,7 +195,7 @@ fn restore_onto_small_disks() {
     let (_, status, _) = machines.nodes[0].run(&["status"]);
     assert!(status.contains("NOT replicated"), "{status}");
     let said = machines.nodes[0].refused(&["cluster", "set", "--replicas", "3"]);
-    assert!(said.contains("MiB free"), "{said}");
+    assert!(said.contains("but has room for"), "{said}");
     replace_second_part(&mut machines);
 }
 
