@@ -82,6 +82,9 @@ fn read_http(stream: &UnixStream) -> Vec<u8> {
 
 /// Relays requests up to the first that is not in `seen`. That one takes effect, but its reply is
 /// lost and the listener closes, so the client cannot clean up.
+///
+/// Requests for the lease always pass: they name the process, so each attempt's would be new. An
+/// interrupted attempt cannot release its lease, and the next one has to take it over.
 fn relay(listener: UnixListener, server: &Path, seen: &mut HashSet<Vec<u8>>) {
     loop {
         let (mut client, _) = listener.accept().unwrap();
@@ -92,8 +95,9 @@ fn relay(listener: UnixListener, server: &Path, seen: &mut HashSet<Vec<u8>>) {
         let mut upstream = UnixStream::connect(server).unwrap();
         upstream.write_all(&request).unwrap();
         let reply = read_http(&upstream);
-        let is_listing = String::from_utf8_lossy(&request).contains("list\"");
-        if !is_listing && seen.insert(request) {
+        let text = String::from_utf8_lossy(&request);
+        let always_passes = text.contains("list\"") || text.contains(r#""step":"lease""#);
+        if !always_passes && seen.insert(request) {
             return;
         }
         client.write_all(&reply).unwrap();
