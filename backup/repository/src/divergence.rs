@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ArchivedEntry, BackupError, BackupReader, BackupWriter, NearestRecoveryPoints, SnapshotSummary,
-    follows_rollback, latest::unless_damaged, recovery_points::position_in, repository::Repository,
-    timeline_of,
+    follows_rollback, latest::unless_damaged, reader::newest_before, recovery_points::position_in,
+    repository::Repository, timeline_of,
 };
 
 /// Start of the name of an empty file that keeps an abandoned history from being pruned. The time
@@ -117,6 +117,15 @@ impl BackupReader {
             || self.repository().storage.read(DIVERGED_FILE)?.is_some())
     }
 
+    /// End of the abandoned history, if `time_ms` is between it and the next timeline's snapshot.
+    pub fn abandoned_end_before(&self, time_ms: i64) -> Result<Option<i64>, BackupError> {
+        let snapshots = self.snapshots()?;
+        let Some(base) = newest_before(&snapshots, time_ms) else {
+            return Ok(None);
+        };
+        Ok(self.rollback_gap(&snapshots, base, time_ms)?.and_then(|gap| gap.before_ms))
+    }
+
     /// Fails if a rollback had abandoned the history of `base`, the last snapshot before `time_ms`.
     pub(crate) fn check_not_abandoned(
         &self,
@@ -124,27 +133,37 @@ impl BackupReader {
         base: &SnapshotSummary,
         time_ms: i64,
     ) -> Result<(), BackupError> {
+        let Some(nearest) = self.rollback_gap(snapshots, base, time_ms)? else {
+            return Ok(());
+        };
+        Err(BackupError::NoSnapshot(format!(
+            "the backup does not cover that time, because the server's data was rolled back. \
+             {nearest}. The first has the mail that the rollback lost"
+        )))
+    }
+
+    /// Bounds of the period around `time_ms` that a rollback after `base` has left uncovered.
+    fn rollback_gap(
+        &self,
+        snapshots: &[SnapshotSummary],
+        base: &SnapshotSummary,
+        time_ms: i64,
+    ) -> Result<Option<NearestRecoveryPoints>, BackupError> {
         let next = snapshots.iter().find(|of| of.recovery_point_ms() > time_ms);
         let continues_base = next.is_some_and(|next| {
             let mut groups = next.groups.iter();
             groups.all(|of| of.position.timeline() == position_in(base, of.group).timeline())
         });
         if time_ms == i64::MAX || continues_base {
-            return Ok(());
+            return Ok(None);
         }
         let period = base.recovery_point_ms()..time_ms.saturating_sub(ROUNDING_MS);
         let ends = self.rollback_ends()?.into_iter();
-        let Some(end_ms) = ends.filter(|end_ms| period.contains(end_ms)).min() else {
-            return Ok(());
-        };
-        let nearest = NearestRecoveryPoints {
+        let end_ms = ends.filter(|end_ms| period.contains(end_ms)).min();
+        Ok(end_ms.map(|end_ms| NearestRecoveryPoints {
             before_ms: Some(end_ms),
             after_ms: next.map(SnapshotSummary::recovery_point_ms),
-        };
-        Err(BackupError::NoSnapshot(format!(
-            "the backup does not cover that time, because the server's data was rolled back. \
-             {nearest}. The first has the mail that the rollback lost"
-        )))
+        }))
     }
 }
 

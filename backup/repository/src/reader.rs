@@ -50,6 +50,18 @@ pub struct BackupReader {
     kept_runs: Arc<Mutex<KeptRuns>>,
 }
 
+/// Newest of `snapshots` in which no Raft group's state is later than `time_ms`.
+pub(crate) fn newest_before(
+    snapshots: &[SnapshotSummary],
+    time_ms: i64,
+) -> Option<&SnapshotSummary> {
+    let reaches = |snapshot: &&SnapshotSummary| snapshot.recovery_point_ms() <= time_ms;
+    match time_ms {
+        i64::MAX => snapshots.last(),
+        _ => snapshots.iter().filter(reaches).max_by_key(|one| one.time_ms),
+    }
+}
+
 impl BackupReader {
     /// Opens the repository at `target` with the secret key.
     pub fn open(target: &BackupTarget, identity: &Identity) -> Result<BackupReader, BackupError> {
@@ -118,11 +130,7 @@ impl BackupReader {
     pub fn snapshot_before(&self, time_ms: i64) -> Result<SnapshotSummary, BackupError> {
         let snapshots = self.snapshots()?;
         let oldest_ms = snapshots.first().map(SnapshotSummary::recovery_point_ms);
-        let reaches = |snapshot: &&SnapshotSummary| snapshot.recovery_point_ms() <= time_ms;
-        let newest = match time_ms {
-            i64::MAX => snapshots.last(),
-            _ => snapshots.iter().filter(reaches).max_by_key(|one| one.time_ms),
-        };
+        let newest = newest_before(&snapshots, time_ms);
         if let Some(base) = newest {
             self.check_not_abandoned(&snapshots, base, time_ms)?;
         }

@@ -97,6 +97,24 @@ impl RepositorySource {
         RepositorySource::sharing(Rc::new(reader), until)
     }
 
+    /// Opens all of a history that was abandoned at `end`. A quorum recovery records its own time,
+    /// which the backup does not cover if the recovery has turned out to be a rollback.
+    pub(super) fn read_history(
+        reader: BackupReader,
+        end: Timestamp,
+    ) -> Result<RepositorySource, RestoreError> {
+        let mut until_ms = end.0;
+        if let Some(last_ms) = reader.abandoned_end_before(end.0)? {
+            // A damaged snapshot in between may have begun a later history, which is the one meant.
+            let damaged = reader.damaged_snapshots()?;
+            let between = last_ms..=end.0;
+            if !damaged.iter().filter_map(snapshot_time_ms).any(|ms| between.contains(&ms)) {
+                until_ms = last_ms;
+            }
+        }
+        RepositorySource::read_by(reader, Some(Timestamp(until_ms)))
+    }
+
     /// Returns a source for another target time in the same repository.
     pub(super) fn at(&self, until: Timestamp) -> Result<RepositorySource, RestoreError> {
         RepositorySource::sharing(Rc::clone(&self.reader), Some(until))

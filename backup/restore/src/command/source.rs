@@ -6,6 +6,21 @@ use mailrook_types::Timestamp;
 
 use crate::{error::RestoreError, repository::RepositorySource};
 
+fn reader_beside_server(
+    target: &BackupTarget,
+    identity: &Identity,
+    context: &Context,
+) -> Result<BackupReader, RestoreError> {
+    let reader = match context.config() {
+        Ok(config) => {
+            let copies = mailrook_backup_service::cache_dir(&config);
+            BackupReader::open_with_copies(target, identity, &copies)
+        }
+        Err(_) => BackupReader::open(target, identity),
+    };
+    Ok(reader?)
+}
+
 impl RepositorySource {
     /// Opens the backup using the local server's index cache, if there is a local
     /// server.
@@ -15,14 +30,17 @@ impl RepositorySource {
         until: Option<Timestamp>,
         context: &Context,
     ) -> Result<RepositorySource, RestoreError> {
-        match context.config() {
-            Ok(config) => {
-                let copies = mailrook_backup_service::cache_dir(&config);
-                let reader = BackupReader::open_with_copies(target, identity, &copies);
-                RepositorySource::read_by(reader?, until)
-            }
-            Err(_) => RepositorySource::open(target, identity, until),
-        }
+        RepositorySource::read_by(reader_beside_server(target, identity, context)?, until)
+    }
+
+    /// Like [`RepositorySource::open_beside_server`], for a history that was abandoned at `end`.
+    pub(crate) fn open_history(
+        target: &BackupTarget,
+        identity: &Identity,
+        end: Timestamp,
+        context: &Context,
+    ) -> Result<RepositorySource, RestoreError> {
+        RepositorySource::read_history(reader_beside_server(target, identity, context)?, end)
     }
 
     /// Warns about the damaged files encountered, even if they caused no loss.

@@ -75,9 +75,9 @@ struct Directories<'a> {
 impl Merge<'_> {
     /// Merges a history. Unless this is a dry run or the report is incomplete, also forgets it.
     pub(crate) fn run(&self, history: &AbandonedHistory) -> Result<MergeReport, RestoreError> {
-        let end = Some(Timestamp(history.end_ms));
+        let end = Timestamp(history.end_ms);
         let source =
-            &RepositorySource::open_beside_server(self.target, self.identity, end, self.context)?;
+            &RepositorySource::open_history(self.target, self.identity, end, self.context)?;
         let fork = &Fork::find(source, history, ShardId::META)?;
         DirectoryState::salvage(source, |at_end| match fork {
             Fork::At(point) => DirectoryState::salvage(&point.source, |at_fork| {
@@ -129,7 +129,7 @@ impl Merge<'_> {
         report.notes.insert(format!(
             "Mail and revocations that had not reached the backup by {} are lost, and cannot be \
              listed.",
-            Timestamp(history.end_ms).rfc3339()
+            past.source.target_time().rfc3339()
         ));
         report.notes.extend(past.source.damage_warnings());
         if !self.dry_run && report.is_complete() {

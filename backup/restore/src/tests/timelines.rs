@@ -428,6 +428,21 @@ fn time_between_a_rollback_and_its_snapshot_is_refused() {
 }
 
 #[test]
+fn history_that_is_recorded_after_a_rollback_is_read_at_its_end() {
+    let mut scenario = Scenario::new(0);
+    scenario.deliver(0);
+    let end_ms = scenario.roll_back(1);
+    scenario.deliver(0);
+    scenario.archive();
+    let now_ms = scenario.cluster.time_ms;
+    for (recorded_ms, read_ms) in [(end_ms, end_ms), (end_ms + 30_000, end_ms), (now_ms, now_ms)] {
+        let reader = mailrook_backup::BackupReader::open(&scenario.target, &scenario.identity);
+        let source = RepositorySource::read_history(reader.unwrap(), Timestamp(recorded_ms));
+        assert_eq!(source.unwrap().target_time().0, read_ms);
+    }
+}
+
+#[test]
 fn salvage_does_not_cross_a_rollback() {
     let mut scenario = Scenario::new(0);
     scenario.deliver(0);
