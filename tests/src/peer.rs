@@ -264,7 +264,9 @@ impl Peer {
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
-        Ok(())
+        // Dovecot would wait two minutes for each dotlock of a killed process.
+        let locks = ["-name", "dovecot*.lock", "-delete"];
+        Command::new("find").arg(self.folder.join("mail")).args(locks).status().map(drop)
     }
 
     /// Stops both gracefully.
