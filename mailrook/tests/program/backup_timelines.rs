@@ -138,9 +138,9 @@ impl Site {
         for at in dead {
             self.node().retry(&["node", "replace", &name(at), "--yes"]);
         }
-        self.restore_lost(kept, failed);
         self.grow();
         self.until_replicated();
+        self.restore_lost(kept, failed);
     }
 
     fn run_recover(&self) {
