@@ -78,6 +78,19 @@ fn snapshot_time_ms(error: &BackupError) -> Option<i64> {
     Some(time.and_utc().timestamp_millis())
 }
 
+/// Last time that the backup covers of a history that was abandoned at `end`. A quorum recovery
+/// records its own time, which the backup does not cover if the recovery turns out to be a rollback.
+fn covered_end(reader: &BackupReader, end: Timestamp) -> Result<Timestamp, RestoreError> {
+    let Some(last_ms) = reader.abandoned_end_before(end.0)? else {
+        return Ok(end);
+    };
+    // A damaged snapshot in between may have begun a later history, which is the one meant.
+    let damaged = reader.damaged_snapshots()?;
+    let is_between = |time_ms: i64| (last_ms..=end.0).contains(&time_ms);
+    let is_uncertain = damaged.iter().filter_map(snapshot_time_ms).any(is_between);
+    Ok(if is_uncertain { end } else { Timestamp(last_ms) })
+}
+
 impl RepositorySource {
     /// Opens the newest backup that is not after `until`.
     pub(super) fn open(
@@ -97,22 +110,18 @@ impl RepositorySource {
         RepositorySource::sharing(Rc::new(reader), until)
     }
 
-    /// Opens all of a history that was abandoned at `end`. A quorum recovery records its own time,
-    /// which the backup does not cover if the recovery has turned out to be a rollback.
+    /// Opens all of a history that was abandoned at `end`.
     pub(super) fn read_history(
         reader: BackupReader,
         end: Timestamp,
     ) -> Result<RepositorySource, RestoreError> {
-        let mut until_ms = end.0;
-        if let Some(last_ms) = reader.abandoned_end_before(end.0)? {
-            // A damaged snapshot in between may have begun a later history, which is the one meant.
-            let damaged = reader.damaged_snapshots()?;
-            let between = last_ms..=end.0;
-            if !damaged.iter().filter_map(snapshot_time_ms).any(|ms| between.contains(&ms)) {
-                until_ms = last_ms;
-            }
-        }
-        RepositorySource::read_by(reader, Some(Timestamp(until_ms)))
+        let until = covered_end(&reader, end)?;
+        RepositorySource::read_by(reader, Some(until))
+    }
+
+    /// Returns the target time that restores all of a history that was abandoned at `end`.
+    pub(super) fn history_end(&self, end: Timestamp) -> Result<Timestamp, RestoreError> {
+        covered_end(&self.reader, end)
     }
 
     /// Returns a source for another target time in the same repository.

@@ -139,7 +139,8 @@ pub(super) fn warn_of_unmerged(
         directory.read(meta_query::setting(SETTING_ABANDONED_HISTORIES.to_owned()))
     });
     let recorded = AbandonedHistory::from_stored(stored.ok().flatten().as_deref());
-    ends.extend(recorded.iter().map(|history| history.end_ms));
+    let recorded_ends = recorded.iter().map(|history| Timestamp(history.end_ms));
+    ends.extend(recorded_ends.map(|end| source.history_end(end).unwrap_or(end).0));
     for end_ms in ends {
         let (from, at) = (target.exact_path(), point_in_time::argument(Timestamp(end_ms)));
         context.output.warn(&format!(

@@ -443,6 +443,25 @@ fn history_that_is_recorded_after_a_rollback_is_read_at_its_end() {
 }
 
 #[test]
+fn history_behind_a_damaged_snapshot_is_not_taken_for_the_one_before() {
+    let mut scenario = Scenario::new(0);
+    scenario.deliver(0);
+    let end_ms = scenario.roll_back(1);
+    scenario.cluster.time_ms += 60_000;
+    scenario.deliver(0);
+    scenario.archive();
+    let files = fs::read_dir(scenario.dir.path().join("backup/snapshots")).unwrap();
+    let newest = files.map(|file| file.unwrap().path()).max().unwrap();
+    fs::write(newest, "damaged").unwrap();
+
+    let later = Timestamp(scenario.cluster.time_ms);
+    assert_eq!(scenario.open(end_ms).history_end(later).unwrap(), later);
+    let reader = mailrook_backup::BackupReader::open(&scenario.target, &scenario.identity);
+    let error = RepositorySource::read_history(reader.unwrap(), later).err().unwrap();
+    assert!(error.to_string().contains("does not cover that time"), "{error}");
+}
+
+#[test]
 fn salvage_does_not_cross_a_rollback() {
     let mut scenario = Scenario::new(0);
     scenario.deliver(0);
