@@ -266,7 +266,7 @@ impl Peer {
         }
         // Dovecot would wait two minutes for each dotlock of a killed process.
         let locks = ["-name", "dovecot*.lock", "-delete"];
-        Command::new("find").arg(self.folder.join("mail")).args(locks).status().map(drop)
+        run_command(Command::new("find").arg(self.folder.join("mail")).args(locks))
     }
 
     /// Stops both gracefully.
