@@ -24,6 +24,17 @@ use crate::{
 /// Top-level folder of the retained mail.
 pub const RETAINED: &str = "Removed during migration";
 
+/// Name of [`RETAINED`] on the old server after a rollback. It differs so that the next migration
+/// can copy that folder like any other.
+const RETURNED: &str = "Kept during migration";
+
+/// Returns the name under which a rollback creates a local folder on the old server.
+pub(crate) fn returned_name(name: &MailboxName) -> MailboxName {
+    let rest = name.as_str().strip_prefix(RETAINED).filter(|_| is_retained(name));
+    let renamed = rest.and_then(|rest| MailboxName::parse(&format!("{RETURNED}{rest}")).ok());
+    renamed.unwrap_or_else(|| name.clone())
+}
+
 /// True for [`RETAINED`] and its subfolders.
 pub(crate) fn is_retained(name: &MailboxName) -> bool {
     is_within(name.as_str(), RETAINED, Some(b'/'))

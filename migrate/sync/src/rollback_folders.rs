@@ -20,6 +20,7 @@ use crate::{
     pass::Pass,
     plan::{Plan, folder_item},
     remote::{Access, imap},
+    retention::returned_name,
     uid_ranges::below,
 };
 
@@ -126,8 +127,10 @@ impl Pass<'_> {
             return Ok(());
         }
         let listed = plan.folders.iter().find(|planned| planned.name == folder.name);
-        let mut source =
-            listed.map_or_else(|| plan.source_name(&folder.name), |planned| planned.source.clone());
+        let mut source = match listed {
+            Some(planned) => planned.source.clone(),
+            None => plan.source_name(&returned_name(&folder.name)),
+        };
         if stuck.contains(&source) {
             let reason =
                 "its name is taken on the old server by a folder that could not be renamed";

@@ -15,6 +15,7 @@ use super::{
 use crate::{OldServer, RetainedMail, purge_retained, settle_allowance};
 
 const RETAINED_INBOX: &str = "Removed during migration/INBOX";
+const RETURNED_INBOX: &str = "Kept during migration/INBOX";
 
 fn bodies(snapshot: &Snapshot) -> BTreeSet<String> {
     let messages = snapshot.values().flat_map(|folder| folder.messages.values());
@@ -259,12 +260,31 @@ async fn straggler_in_a_returned_retention_folder_is_fetched_and_never_purged() 
     let mut worker = rig.worker();
     complete(worker.final_delta().await);
     complete(worker.sync_back().await);
-    assert_holds(&rig.there().await, &[("INBOX", &[1]), (RETAINED_INBOX, &[2])]);
+    assert_holds(&rig.there().await, &[("INBOX", &[1]), (RETURNED_INBOX, &[2])]);
 
-    add(&server, &[RETAINED_INBOX], 3);
+    add(&server, &[RETURNED_INBOX], 3);
     complete(worker.fetch_stragglers().await);
     purge_retained(&rig.stores, rig.account).await.unwrap();
     assert_holds(&rig.retained().await, &[(RETAINED_INBOX, &[2, 3])]);
+}
+
+#[tokio::test]
+async fn account_with_returned_retained_mail_is_migrated_again() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    let mut rig = rig(&server).await;
+    for own in [2, 3, 4] {
+        rig.append_here("INBOX", own).await.unwrap();
+        let mut worker = rig.worker();
+        complete(worker.final_delta().await);
+        complete(worker.sync_back().await);
+        worker.release().await.unwrap();
+        crate::forget(&*rig.stores.tables, rig.account).await.unwrap();
+        let there = rig.there().await;
+        assert_eq!(bodies(&there).len(), own as usize);
+        let copies: usize = there.values().map(|folder| folder.messages.len()).sum();
+        assert_eq!(copies, own as usize, "{there:?}");
+    }
 }
 
 #[tokio::test]
