@@ -3,14 +3,14 @@
 //!
 //! A partial replay frees no bodies, so they are still readable at its end.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use mailrook_kv::{KvWriteBatch, ReadView, WriteOverlay};
 use mailrook_store_api::shard::{
     AccountCommand, AccountOperation, AclEntry, AdoptionChange, AdoptionOperation, MailboxInfo,
     effective_rights,
 };
-use mailrook_types::{MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
+use mailrook_types::{BlobHash, MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
@@ -24,6 +24,10 @@ use super::{
 pub(super) struct Deletions {
     /// Last mailbox that each message was removed from, preferring mailboxes other than the trash.
     messages: HashMap<MessageId, (MailboxId, PastMessage)>,
+    /// Keys of `messages` with the times of their first removal, by what a restored copy keeps.
+    originals: HashMap<Restorable, VecDeque<(MessageId, Timestamp)>>,
+    /// Keys of `messages` whose restored copy is among them too.
+    superseded: HashSet<MessageId>,
     /// State of each mailbox in `messages` when a message was last removed from it.
     mailboxes: HashMap<MailboxId, MailboxInfo>,
     /// Rights that each mailbox granted at every removal. Its owner may have deleted messages in
@@ -36,6 +40,9 @@ pub(super) struct Deletions {
     /// Time at which the last message was removed.
     pub(super) last: Option<Timestamp>,
 }
+
+/// Mailbox, body, per-delivery header fields and internal date of a message.
+type Restorable = (MailboxName, BlobHash, Vec<u8>, i64);
 
 fn is_trash(mailbox: &MailboxInfo) -> bool {
     mailbox.special_use == Some(SpecialUse::Trash)
@@ -89,13 +96,35 @@ impl Deletions {
             for message in before.messages_in(&info, gone)? {
                 self.first.get_or_insert(time);
                 self.last = Some(time);
-                if !is_trash(&info) || !self.messages.contains_key(&message.entry.message) {
+                let is_new = !self.messages.contains_key(&message.entry.message);
+                if is_new {
+                    self.supersede_original(&info.name, &message, time);
+                }
+                if is_new || !is_trash(&info) {
                     self.messages.insert(message.entry.message, (id, message));
                 }
             }
             self.mailboxes.insert(id, info);
         }
         Ok(())
+    }
+
+    /// Supersedes the message of which `message` is a restored copy, if any, so that mail which was
+    /// deleted twice returns once.
+    fn supersede_original(
+        &mut self,
+        mailbox: &MailboxName,
+        message: &PastMessage,
+        time: Timestamp,
+    ) {
+        let PastMessage { entry, detail } = message;
+        let key = (mailbox.clone(), detail.hash, detail.prefix.clone(), entry.internal_date.0);
+        let originals = self.originals.entry(key).or_default();
+        // The oldest removal comes first.
+        if let Some((original, _)) = originals.pop_front_if(|(_, removed)| *removed < entry.saved) {
+            self.superseded.insert(original);
+        }
+        originals.push_back((entry.message, time));
     }
 
     /// Records the names of mailboxes that a command moves into the trash, which is how Thunderbird
@@ -169,7 +198,7 @@ impl Deletions {
         let filed: HashSet<MessageId> = filed.map(|message| message.entry.message).collect();
         let mut by_mailbox: BTreeMap<MailboxId, Vec<PastMessage>> = BTreeMap::new();
         for (id, (mailbox, message)) in &self.messages {
-            if !filed.contains(id) {
+            if !filed.contains(id) && !self.superseded.contains(id) {
                 by_mailbox.entry(*mailbox).or_default().push(message.clone());
             }
         }

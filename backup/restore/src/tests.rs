@@ -184,11 +184,21 @@ impl TestCluster {
         message: &PreparedMessage,
         chunks: Vec<BodyChunk>,
     ) {
+        self.deliver_dated(to, message, chunks, None);
+    }
+
+    fn deliver_dated(
+        &mut self,
+        to: &AccountRecord,
+        message: &PreparedMessage,
+        chunks: Vec<BodyChunk>,
+        received: Option<Timestamp>,
+    ) {
         let op = self.op();
         let command = DeliverCommand {
             op,
             body: message.to_new_body(BodySource::Inline(chunks)),
-            received: Timestamp(self.time_ms),
+            received: received.unwrap_or(Timestamp(self.time_ms)),
             key: None,
             recipients: vec![DeliverCommandRecipient {
                 account: to.id,

@@ -6,7 +6,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{MailboxName, Timestamp};
 
-use super::{TestCluster, one_uid};
+use super::{PreparedMessage, TestCluster, one_uid};
 use crate::{account_state::AccountState, selection::Selection};
 
 /// Messages deleted from `since_ms` on, as `MAILBOX:SUBJECT`. Their bodies must be readable.
@@ -56,6 +56,29 @@ fn mail_that_arrived_and_was_deleted_between_two_times_is_found() {
     cluster.until_ms = cluster.time_ms;
     cluster.remove(&a, "INBOX", 3);
     assert_eq!(deleted(&cluster, &a, since_ms), ["INBOX:old", "INBOX:brief"]);
+}
+
+#[test]
+fn mail_that_was_restored_and_deleted_again_is_found_once() {
+    let mut cluster = TestCluster::new();
+    let a = cluster.add("a@example.test");
+    cluster.back_up();
+    let message = PreparedMessage::new(b"Subject: twin\r\n\r\ntwin\r\n").unwrap();
+    let mut uids = 1..;
+    // Two identical messages are deleted, and then their restored copies.
+    for copies in [2, 1, 2] {
+        cluster.time_ms += 1;
+        for _ in 0..copies {
+            cluster.deliver_dated(&a, &message, message.chunks().to_vec(), Some(Timestamp(1_000)));
+        }
+        for uid in uids.by_ref().take(copies) {
+            cluster.remove(&a, "INBOX", uid);
+        }
+        assert_eq!(deleted(&cluster, &a, 0), ["INBOX:twin"; 2]);
+    }
+    cluster.deliver(&a, "twin");
+    cluster.remove(&a, "INBOX", 6);
+    assert_eq!(deleted(&cluster, &a, 0).len(), 3);
 }
 
 #[test]
