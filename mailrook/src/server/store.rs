@@ -466,7 +466,8 @@ fn check_new(config: &Config) -> Result<(), String> {
     }
     Err(format!(
         "there is no mail store in {data_dir}, and store.create = false forbids creating one: is \
-         its disk mounted? To start empty, remove that setting"
+         its disk mounted? If the data is lost, `mailrook recover` restores a backup. To start \
+         empty, remove that setting"
     ))
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use mailrook_admin_api::list_shards;
 use mailrook_admin_cli::CliError;
+use mailrook_backup::{Identity, Recipient};
 use mailrook_recovery::{Plan, Survey};
 use mailrook_types::{ShardId, Timestamp};
 use serde_json::json;
@@ -130,6 +131,12 @@ impl<'a> Summary<'a> {
             "The newest will be restored as it was at {time}. Mail and changes after that are lost. \
              Its backup stays as it is, and new backups go beside it."
         ));
+        let Recover { config, identity, .. } = self.command;
+        if let Some(warning) =
+            identity.as_ref().and_then(|key| key_warning(key, &config.backup.recipients))
+        {
+            self.say(&warning);
+        }
     }
 
     fn announce_groups(&mut self, survey: &Survey<'_>, plan: &Plan, backup: &SiteBackup) {
@@ -229,6 +236,18 @@ impl<'a> Summary<'a> {
     }
 }
 
+/// Warning for a new installation whose own setup has made another backup key than `given`.
+fn key_warning(given: &Identity, recipients: &[String]) -> Option<String> {
+    let given = given.recipient();
+    let is_given = |text: &String| text.parse::<Recipient>().is_ok_and(|key| key == given);
+    (!recipients.is_empty() && !recipients.iter().any(is_given)).then(|| {
+        format!(
+            "THIS KEY WILL NOT OPEN NEW BACKUPS, because backup.recipients lacks it. Keep the new \
+             secret key too, or add {given} to that setting."
+        )
+    })
+}
+
 /// Names groups, which are in ascending order.
 fn describe(groups: &[ShardId]) -> String {
     match groups {
@@ -237,5 +256,21 @@ fn describe(groups: &[ShardId]) -> String {
             format!("the account directory and {}", list_shards(shards))
         }
         shards => list_shards(shards),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_that_will_not_open_new_backups_is_reported() {
+        let [old, new] = [(); 2].map(|()| Identity::generate().unwrap());
+        let warning = |keys: &[&Identity]| {
+            let recipients = Vec::from_iter(keys.iter().map(|key| key.recipient().to_string()));
+            key_warning(&old, &recipients)
+        };
+        assert!(warning(&[&new]).unwrap().contains(&old.recipient().to_string()));
+        assert_eq!((warning(&[]), warning(&[&new, &old])), (None, None));
     }
 }
