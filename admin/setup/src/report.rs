@@ -168,14 +168,14 @@ impl SetupReport {
     fn trial(&self, account: &Address, config: &Config) -> String {
         let connection = |service: &str, scheme: &str, usual_port: u16| {
             let (address, port) = place(config, service)?;
-            let (trust, host) = match &self.self_signed {
-                Some(own) if config.acme.is_none() => {
-                    (format!("--cacert {}", for_shell(&own.ca)), &address)
-                }
-                _ => {
-                    let host = &self.host_name;
-                    (format!("--resolve {host}:{port}:{}", numeric(&address)), host)
-                }
+            let own = self.self_signed.as_ref().filter(|_| config.acme.is_none());
+            let ca = own.map(|own| format!("--cacert {}", for_shell(&own.ca)));
+            let resolve = format!("--resolve {}:{port}:{}", self.host_name, numeric(&address));
+            // Setup's certificate has the loopback address, but not every other one.
+            let (trust, host) = match ca {
+                Some(ca) if numeric(&address) == "127.0.0.1" => (ca, &address),
+                Some(ca) => (format!("{ca} {resolve}"), &self.host_name),
+                None => (resolve, &self.host_name),
             };
             let port = if port == usual_port { String::new() } else { format!(":{port}") };
             Some(format!("curl {trust} --user {account} '{scheme}://{host}{port}"))
@@ -296,6 +296,9 @@ mod tests {
             assert!(text.contains(line), "{line}\n{text}");
         }
         assert!(!text.contains("password  "), "{text}");
+
+        let text = first.text(&config("imaps = [\"192.0.2.7:993\"]\n"));
+        assert!(text.contains("ca.pem --resolve mail.example.org:993:192.0.2.7 --user"), "{text}");
 
         let text = first.text(&config("[acme]\naccept_terms = true\n"));
         assert!(!text.contains("--acme") && !text.contains("--cacert"), "{text}");
