@@ -10,7 +10,7 @@ use mailrook_store_api::shard::{
     AccountCommand, AccountOperation, AclEntry, AdoptionChange, AdoptionOperation, MailboxInfo,
     effective_rights,
 };
-use mailrook_types::{BlobHash, MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
+use mailrook_types::{MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
@@ -24,10 +24,8 @@ use super::{
 pub(super) struct Deletions {
     /// Last mailbox that each message was removed from, preferring mailboxes other than the trash.
     messages: HashMap<MessageId, (MailboxId, PastMessage)>,
-    /// Keys of `messages` with the times of their first removal, by what a restored copy keeps.
-    originals: HashMap<Restorable, VecDeque<(MessageId, Timestamp)>>,
-    /// Keys of `messages` whose restored copy is among them too.
-    superseded: HashSet<MessageId>,
+    /// Time of each removal in `messages`.
+    times: HashMap<MessageId, Timestamp>,
     /// State of each mailbox in `messages` when a message was last removed from it.
     mailboxes: HashMap<MailboxId, MailboxInfo>,
     /// Rights that each mailbox granted at every removal. Its owner may have deleted messages in
@@ -40,9 +38,6 @@ pub(super) struct Deletions {
     /// Time at which the last message was removed.
     pub(super) last: Option<Timestamp>,
 }
-
-/// Mailbox, body, per-delivery header fields and internal date of a message.
-type Restorable = (MailboxName, BlobHash, Vec<u8>, i64);
 
 fn is_trash(mailbox: &MailboxInfo) -> bool {
     mailbox.special_use == Some(SpecialUse::Trash)
@@ -96,35 +91,14 @@ impl Deletions {
             for message in before.messages_in(&info, gone)? {
                 self.first.get_or_insert(time);
                 self.last = Some(time);
-                let is_new = !self.messages.contains_key(&message.entry.message);
-                if is_new {
-                    self.supersede_original(&info.name, &message, time);
-                }
-                if is_new || !is_trash(&info) {
+                if !is_trash(&info) || !self.messages.contains_key(&message.entry.message) {
+                    self.times.insert(message.entry.message, time);
                     self.messages.insert(message.entry.message, (id, message));
                 }
             }
             self.mailboxes.insert(id, info);
         }
         Ok(())
-    }
-
-    /// Supersedes the message of which `message` is a restored copy, if any, so that mail which was
-    /// deleted twice returns once.
-    fn supersede_original(
-        &mut self,
-        mailbox: &MailboxName,
-        message: &PastMessage,
-        time: Timestamp,
-    ) {
-        let PastMessage { entry, detail } = message;
-        let key = (mailbox.clone(), detail.hash, detail.prefix.clone(), entry.internal_date.0);
-        let originals = self.originals.entry(key).or_default();
-        // The oldest removal comes first.
-        if let Some((original, _)) = originals.pop_front_if(|(_, removed)| *removed < entry.saved) {
-            self.superseded.insert(original);
-        }
-        originals.push_back((entry.message, time));
     }
 
     /// Records the names of mailboxes that a command moves into the trash, which is how Thunderbird
@@ -198,7 +172,7 @@ impl Deletions {
         let filed: HashSet<MessageId> = filed.map(|message| message.entry.message).collect();
         let mut by_mailbox: BTreeMap<MailboxId, Vec<PastMessage>> = BTreeMap::new();
         for (id, (mailbox, message)) in &self.messages {
-            if !filed.contains(id) && !self.superseded.contains(id) {
+            if !filed.contains(id) {
                 by_mailbox.entry(*mailbox).or_default().push(message.clone());
             }
         }
@@ -218,7 +192,32 @@ impl Deletions {
                 messages,
             }));
         }
+        let superseded = self.superseded(&contents);
+        contents.retain_mut(|mailbox| {
+            mailbox.messages.retain(|message| !superseded.contains(&message.entry.message));
+            !mailbox.messages.is_empty()
+        });
         contents.sort_by(|a, b| a.info.name.cmp(&b.info.name));
         contents
+    }
+
+    /// Returns the `deleted` messages whose restored copy is among them too: an identical message
+    /// that was saved in the same mailbox after the removal. Each copy supersedes one message.
+    fn superseded(&self, deleted: &[PastMailbox]) -> HashSet<MessageId> {
+        let mut removals = Vec::new();
+        for PastMailbox { info, messages, .. } in deleted {
+            removals.extend(messages.iter().map(|it| (self.times[&it.entry.message], info, it)));
+        }
+        removals.sort_by_key(|(time, _, message)| (*time, message.entry.uid));
+        let mut earlier: HashMap<_, VecDeque<(Timestamp, MessageId)>> = HashMap::new();
+        let mut superseded = HashSet::new();
+        for (time, info, PastMessage { entry, detail }) in removals {
+            let key = (&info.name, detail.hash, &detail.prefix, entry.internal_date.0);
+            let identical = earlier.entry(key).or_default();
+            let original = identical.pop_front_if(|(removed, _)| *removed < entry.saved);
+            superseded.extend(original.map(|(_, id)| id));
+            identical.push_back((time, entry.message));
+        }
+        superseded
     }
 }

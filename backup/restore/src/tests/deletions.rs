@@ -79,6 +79,15 @@ fn mail_that_was_restored_and_deleted_again_is_found_once() {
     cluster.deliver(&a, "twin");
     cluster.remove(&a, "INBOX", 6);
     assert_eq!(deleted(&cluster, &a, 0).len(), 3);
+
+    // The original was filed before it was deleted.
+    for (uid, sent_uid) in [(7, 1), (8, 2)] {
+        cluster.time_ms += 1;
+        cluster.deliver_dated(&a, &message, message.chunks().to_vec(), Some(Timestamp(2_000)));
+        file(&mut cluster, &a, uid, "Sent");
+        cluster.remove(&a, "Sent", sent_uid);
+    }
+    assert_eq!(deleted(&cluster, &a, 0)[3..], ["Sent:twin"]);
 }
 
 #[test]
