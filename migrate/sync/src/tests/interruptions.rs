@@ -15,6 +15,9 @@ use crate::{AccountSync, RETAINED, SyncError, SyncReport};
 
 const FOLDERS: [&str; 5] = ["INBOX", "A", "A/a", "B", "B/a"];
 
+/// Folder of the old server into which a rollback returns retained mail.
+const RETURNED: &str = "Kept during migration";
+
 type Operation = for<'a> fn(&'a mut AccountSync) -> BoxFuture<'a, Result<SyncReport, SyncError>>;
 
 #[tokio::test]
@@ -110,9 +113,12 @@ impl World {
         }
         // Mail that leaves a folder before any pass has completed it is retained for good, so a
         // rollback returns it. The ledger does not have it.
-        let (here, mut retained) = (self.rig.here().await, self.rig.retained().await);
+        let (here, retained) = (self.rig.here().await, self.rig.retained().await);
+        let mut retained = Snapshot::from_iter(
+            retained.into_iter().map(|(name, state)| (name.replacen(RETAINED, RETURNED, 1), state)),
+        );
         let (returned, there): (Snapshot, Snapshot) =
-            self.rig.there().await.into_iter().partition(|(name, _)| name.starts_with(RETAINED));
+            self.rig.there().await.into_iter().partition(|(name, _)| name.starts_with(RETURNED));
         retained.retain(|name, _| returned.contains_key(name));
         assert_eq!(contents(&returned), contents(&retained));
         assert_eq!(bodies(&there), Vec::from_iter(self.ledger.clone()));
@@ -150,7 +156,7 @@ impl World {
         let mut client = self.rig.old_client().await;
         let names = self.rig.there().await.into_keys();
         let names: Vec<_> = names
-            .filter(|name| !name.starts_with("Mailrook") && !name.starts_with(RETAINED))
+            .filter(|name| !name.starts_with("Mailrook") && !name.starts_with(RETURNED))
             .collect();
         for _ in 0..2 {
             self.last += 1;
