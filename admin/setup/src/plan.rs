@@ -329,7 +329,8 @@ fn check_data(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), Setu
                     || wanted.file == FileChange::Amended) =>
         {
             refused(format!(
-                "there is no mail store in {data_dir}: is its disk mounted? To start empty, remove \
+                "there is no mail store in {data_dir}: is its disk mounted? If the data is lost, \
+                 `mailrook recover` restores a backup. To start empty, remove \
                  `create = false` from [store] in {}",
                 wanted.path.display()
             ))
