@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use mailrook_imap_client::{FetchItems, FetchedMessage};
 use mailrook_migrate_mailbox::{Folder, MessageOrigin, UidChoice};
-use mailrook_types::{MailboxName, Uid, UidSet};
+use mailrook_types::{MailboxName, Uid, UidSet, UidValidity};
 use tokio::sync::mpsc;
 
 use crate::{
@@ -154,10 +154,16 @@ impl Pass<'_> {
         &mut self,
         plan: &Plan,
         at: usize,
-        uids: UidSet,
+        mut uids: UidSet,
         may_divert: bool,
     ) -> Result<(), Fault> {
         let folders = self.mail.folders().await?.folders;
+        if folders.iter().all(|folder| Some(folder.id) != self.checkpoint.links[at].mailbox) {
+            let stored = self.stored_in_any_folder(at, uids.clone(), &folders).await?;
+            uids = uids.difference(&stored);
+            let link = &mut self.checkpoint.links[at];
+            link.accounted = link.accounted.union(&stored);
+        }
         let link = &self.checkpoint.links[at];
         // Like a delivery, mail for a deleted folder goes to INBOX.
         let folder = folders.iter().find(|folder| Some(folder.id) == link.mailbox);
@@ -165,7 +171,7 @@ impl Pass<'_> {
             .or_else(|| folders.iter().find(|folder| Some(&folder.name) == link.name.as_ref()));
         let folder = folder.or_else(|| folders.iter().find(|folder| folder.name.is_inbox()));
         let folder = folder.ok_or_else(|| Fault::Item("the account has no INBOX".to_owned()))?;
-        let (source, validity) = (link.source.clone(), link.validity.get().to_be_bytes());
+        let (source, validity) = (link.source.clone(), link.validity);
         let (is_renumbered, is_view) = (link.is_renumbered, is_view(plan, link));
         let mut diversion = match may_divert {
             true => Box::pin(self.diversion(&source, folder, &folders)).await?,
@@ -181,10 +187,7 @@ impl Pass<'_> {
                 present.extend(self.body_digests(known, Uid::MIN).await?.into_values());
             }
         }
-        let origin = |uid: Uid| {
-            let identity = [&validity[..], &uid.get().to_be_bytes()[..], &source[..]].concat();
-            UidChoice::New(MessageOrigin::new(&identity))
-        };
+        let origin = |uid: Uid| UidChoice::New(straggler_origin(&source, validity, uid));
         let (mail, report, progress) = (&self.mail, &mut self.report, self.progress);
         let (mut folder, source) = (folder.clone(), &source[..]);
         let (sender, receiver) = mpsc::channel::<Batch>(1);
@@ -218,6 +221,27 @@ impl Pass<'_> {
         };
         let (downloaded, written) = tokio::join!(downloading, writing);
         written.and(downloaded)
+    }
+
+    /// Returns the stragglers of a deleted folder that an interrupted pass has stored. Origins are
+    /// recorded per folder, and the folder that takes such mail may have changed since.
+    async fn stored_in_any_folder(
+        &self,
+        at: usize,
+        mut uids: UidSet,
+        folders: &[Folder],
+    ) -> Result<UidSet, Fault> {
+        let Link { source, validity, .. } = &self.checkpoint.links[at];
+        // Only one batch can be stored without being accounted for.
+        let first = take_first(&mut uids, WINDOW).unwrap_or_default();
+        let origins =
+            Vec::from_iter(first.iter().map(|uid| straggler_origin(source, *validity, uid)));
+        let mut stored = UidSet::new();
+        for folder in folders {
+            let found = self.mail.find_origins(folder, origins.clone()).await?;
+            stored.extend(first.iter().zip(found).filter_map(|(uid, copy)| copy.map(|_| uid)));
+        }
+        Ok(stored)
     }
 
     /// Returns the account's mail, if the user may have moved the link's messages since they were
@@ -288,6 +312,11 @@ impl Pass<'_> {
         }
         Ok(digests)
     }
+}
+
+fn straggler_origin(source: &[u8], validity: UidValidity, uid: Uid) -> MessageOrigin {
+    let numbers = [validity.get().to_be_bytes(), uid.get().to_be_bytes()];
+    MessageOrigin::new(&[numbers.as_flattened(), source].concat())
 }
 
 /// Returns true for a filler or a copy of a local message, and records in the link that it need

@@ -23,10 +23,11 @@ type Operation = for<'a> fn(&'a mut AccountSync) -> BoxFuture<'a, Result<SyncRep
 #[tokio::test]
 #[ignore = "needs --system"]
 async fn nothing_is_lost_or_doubled_and_no_uid_is_reused() {
-    let seeds = match env::var("MAILROOK_SYNC_SEED") {
+    let seeds: Vec<u64> = match env::var("MAILROOK_SYNC_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) if env::var_os("MAILROOK_LONG").is_some() => (0..60).collect(),
-        Err(_) => (0..3).collect::<Vec<u64>>(),
+        // In 33, the folder for a straggler changes between a crash and the next pass.
+        Err(_) => vec![0, 1, 2, 33],
     };
     // With concurrent sessions, Dovecot's list index can disagree with the disk about a deleted
     // folder. `bad_input` covers that deterministically.
