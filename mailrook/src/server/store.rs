@@ -182,7 +182,7 @@ impl StoreServices {
             },
         };
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
-        if links.as_ref().is_none_or(|links| is_founder(links, &node)) {
+        if links.as_ref().map_or(Ok(true), |links| is_founder(links, &node))? {
             found_site(options, &client).await.map_err(with_remedy)?;
             // Last, because it raises the feature level.
             let kept = mailrook_admin_server::keep_deleted_on_new_site(&client, levels.highest);
@@ -423,9 +423,10 @@ impl ClusterServices {
 }
 
 /// True until the controller has stored the first CA. The directory then needs no other node.
-fn is_founder(links: &ClusterLinks, node: &Node) -> bool {
-    links.credentials.files().first_ca().is_ok_and(|ca| ca.is_some())
-        && node.group(ShardId::META).is_some_and(|meta| meta.status().voters == [node.node_id().0])
+fn is_founder(links: &ClusterLinks, node: &Node) -> Result<bool, String> {
+    let first_ca = links.credentials.files().first_ca().map_err(|error| error.to_string())?;
+    let voters = node.group(ShardId::META).map(|meta| meta.status().voters);
+    Ok(first_ca.is_some() && voters.is_some_and(|voters| voters == [node.node_id().0]))
 }
 
 /// Stores the safe values in a new directory, except those that the node sets itself, and turns

@@ -399,7 +399,11 @@ impl RaftGroup {
         } else {
             return Ok(());
         }
-        self.replica_state.wait_until(ReplicaState::is_caught_up).await
+        self.replica_state.wait_until(ReplicaState::is_caught_up).await?;
+        // The status comes from openraft's metrics, which may lag behind the state machine.
+        let (metrics, applied) = (self.raft.wait(None), self.state.applied().log_id);
+        let reported = metrics.committed_index_at_least(applied.map(|id| id.index), "startup");
+        reported.await.map(drop).map_err(stopped)
     }
 
     /// Starts an election immediately if this replica is the only voter, instead of waiting for the

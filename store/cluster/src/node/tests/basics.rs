@@ -7,12 +7,12 @@ use mailrook_kv::{KvWriteBatch, SpaceChange, SpaceCharge};
 use mailrook_types::ShardId;
 
 use super::{
-    machine::{FAIL, PANIC, TIME, command, count, value},
+    machine::{FAIL, PANIC, TIME, command, count, machines, value},
     opening, options, parts, start,
 };
 use crate::{
-    COMMAND_BYTES_MAX, ConsensusGroup, GroupChange, GroupError, NodeOpenError, RaftRole,
-    data_dir::HardStateGuard,
+    COMMAND_BYTES_MAX, ConsensusGroup, GroupChange, GroupError, NodeOpenError, NodeOptions,
+    RaftRole, data_dir::HardStateGuard,
 };
 
 const ONE: ShardId = ShardId(1);
@@ -40,6 +40,34 @@ async fn proposals_are_applied_answered_and_durable() {
     group.read_barrier().await.unwrap();
     assert_eq!(value(&*group, 3).as_deref(), Some(&b"letter"[..]));
     assert_eq!(group.propose(command(4, b"")).await.unwrap()[7], 4, "each was applied once");
+}
+
+#[test]
+fn new_node_reports_itself_as_the_voter_although_raft_is_slow() {
+    // Raft's core pauses at each of its log lines, as if its thread were preempted.
+    let pause = || {
+        std::thread::sleep(Duration::from_millis(3));
+        std::io::sink()
+    };
+    let log = tracing_subscriber::fmt().with_env_filter("openraft::core::raft_core=debug");
+    let log = tracing::Dispatch::new(log.with_writer(pause).finish());
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(4)
+        .on_thread_start(move || std::mem::forget(tracing::dispatcher::set_default(&log)))
+        .enable_all()
+        .build()
+        .unwrap();
+    for _ in 0..5 {
+        let dir = tempfile::tempdir().unwrap();
+        let options =
+            NodeOptions { runtime: Some(runtime.handle().clone()), ..options(dir.path()) };
+        let node = runtime.block_on(opening::open(options, machines(), parts())).unwrap();
+        let groups = node.status().groups;
+        runtime.block_on(node.shutdown());
+        for group in groups {
+            assert_eq!((group.role, group.voters), (RaftRole::Leader, vec![node.node_id().0]));
+        }
+    }
 }
 
 #[tokio::test]
@@ -230,7 +258,7 @@ async fn invalid_option_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut many = options(dir.path());
     many.first_shards = 64;
-    let error = opening::open(many, super::machines(), parts()).await.err().unwrap();
+    let error = opening::open(many, machines(), parts()).await.err().unwrap();
     assert!(matches!(error, NodeOpenError::Options(_)));
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
@@ -243,7 +271,7 @@ async fn starting_is_quick() {
     let started = tokio::time::Instant::now();
     let mut on_this_clock = options(dir.path());
     on_this_clock.runtime = Some(tokio::runtime::Handle::current());
-    let node = opening::open(on_this_clock, super::machines(), parts()).await;
+    let node = opening::open(on_this_clock, machines(), parts()).await;
     let node = node.unwrap();
     node.group(ShardId::META).unwrap().read_barrier().await.unwrap();
     // An election timeout would take at least a second.
