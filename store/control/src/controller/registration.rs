@@ -99,12 +99,14 @@ impl ClusterController {
         let own = node.node_id();
         for shard in self.recovered_groups.shards() {
             let status = node.group(shard).map(|group| group.status());
-            let Some(status) = status.filter(|status| status.voters == [own.0]) else {
+            // The status names the former voters until the first election has committed the new ones.
+            let status = status.filter(|status| status.changing || status.voters == [own.0]);
+            let Some(status) = status else {
                 tracing::warn!(%shard, "cannot recover the group: this node is not its only member");
                 self.forget_recovered_group(shard)?;
                 continue;
             };
-            if status.role != RaftRole::Leader {
+            if status.role != RaftRole::Leader || status.changing {
                 let text = format!("group {shard} has not elected this node as leader yet");
                 return Err(StoreError::Unavailable(text));
             }

@@ -137,6 +137,14 @@ async fn group_is_recovered_from_one_replica_of_three() {
     assert!(replica.voters.iter().eq([&survivor]));
     recovery.close();
 
+    // While the node waits for its peers, its status must not present the former voters as settled.
+    cluster.change_options = |options| options.known_nodes = vec![NodeId(1), NodeId(2)];
+    cluster.start(survivor).await;
+    let status = cluster.group(survivor, ONE).status();
+    assert!(status.changing || status.voters == [survivor.0], "{status:?}");
+    cluster.crash(survivor);
+
+    cluster.change_options = |_| {};
     cluster.start(survivor).await;
     assert_eq!(cluster.leader(ONE).await, survivor);
     for (key, expected) in [(20, &b"letter"[..]), (21, b"first")] {
