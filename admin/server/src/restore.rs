@@ -14,6 +14,7 @@ use mailrook_call_context::with_busy_wait_limit;
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
 use mailrook_recovery_state::AbandonedHistory;
 use mailrook_restored_accounts::origin_setting;
+use mailrook_retention::complete_purge;
 use mailrook_sharing::MailboxRecreation;
 use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
@@ -179,6 +180,9 @@ impl RequestHandler {
                 restored(RestoreReply::Messages(messages))
             }
             RestoreStep::ListKept { after } => {
+                if after.is_none() && self.mailstore.has_feature(Feature::KeptMail).await? {
+                    complete_purge(&*self.mailstore, account.id).await?;
+                }
                 let messages = self.stored_messages(&account, KEPT_MAILBOX_ID, after).await?;
                 restored(RestoreReply::Messages(messages))
             }

@@ -1,6 +1,8 @@
 //! Search and removal of kept mail.
 
-use mailrook_admin_api::{KeptMessageKind, LegalHoldRequest, LegalHoldScope, RoleGrant};
+use mailrook_admin_api::{
+    KeptMessageKind, LegalHoldRequest, LegalHoldScope, RoleGrant, restore_calls,
+};
 use mailrook_policies as policies;
 use mailrook_retention::{Autoexpunge, apply_retention};
 use mailrook_store_api::{
@@ -146,14 +148,20 @@ async fn mail_that_only_a_legal_hold_preserves_is_the_site_roles() {
 }
 
 #[tokio::test]
-async fn search_finds_mail_whose_purge_has_not_ended() {
+async fn search_and_restore_find_mail_whose_purge_has_not_ended() {
     let server = site().await;
     keep_deleted(&server, 14).await;
-    for number in 0..200 {
-        receive(&server, "Trash", &format!("note {number}.")).await;
-    }
-    expunge_all(&server).await;
+    let delete_many = async |word: &str| {
+        for number in 0..200 {
+            receive(&server, "Trash", &format!("{word} {number}.")).await;
+        }
+        expunge_all(&server).await;
+    };
+    delete_many("note").await;
     assert_eq!(found(&server, json!({"subject": "note 199."})).await.len(), 1);
+    delete_many("memo").await;
+    let kept = server.client.collect(restore_calls::list_kept(ann(), None)).await.unwrap();
+    assert_eq!(kept.len(), 400);
 }
 
 #[tokio::test]
