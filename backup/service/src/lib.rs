@@ -14,6 +14,7 @@ mod archive_timer;
 mod body_filter;
 mod cold;
 mod cold_parts;
+mod election_wait;
 mod error;
 mod generation;
 mod group_reader;

@@ -1,6 +1,6 @@
 //! Raft groups of the cluster, and the replicas that a backup can be taken from.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use mailrook_backup::timeline_of;
 use mailrook_cluster::{GroupStatus, Node, RaftRole};
@@ -8,14 +8,8 @@ use mailrook_control::{ClusterState, fetch_cluster_state};
 use mailrook_store_client::StoreClient;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
-use tokio::time::{Instant, sleep};
 
 use crate::error::{ServiceError, TaskError};
-
-/// Time for which a group may have no leader: a few elections on a busy cluster.
-const ELECTION_WAIT: Duration = Duration::from_secs(10);
-
-const ELECTION_POLL: Duration = Duration::from_millis(250);
 
 /// A Raft group to back up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,9 +45,9 @@ impl Replicas {
     /// Lists all current groups, starting with the meta group.
     ///
     /// # Errors
-    /// Fails if a group still has no leader after the time that an election takes.
+    /// Fails if a group has no leader.
     pub(crate) async fn groups(&self) -> Result<Vec<BackedUpGroup>, TaskError> {
-        after_elections(|| async { self.each_group().await?.into_iter().collect() }).await
+        self.each_group().await?.into_iter().collect()
     }
 
     /// Lists all current groups, with an error in place of each leaderless one.
@@ -83,21 +77,6 @@ impl Replicas {
         let group = groups.into_iter().find(|group| group.shard == shard);
         let leader = group.and_then(|group| group.leader);
         Ok(leader.ok_or(TaskError::NoLeader(shard))?)
-    }
-}
-
-/// Repeats `list` while it finds a group without a leader, for up to [`ELECTION_WAIT`].
-async fn after_elections<T, F>(list: impl Fn() -> F) -> Result<T, TaskError>
-where
-    F: Future<Output = Result<T, TaskError>>,
-{
-    let deadline = Instant::now() + ELECTION_WAIT;
-    loop {
-        match list().await {
-            Err(TaskError::NoLeader(_)) if Instant::now() < deadline => {}
-            listed => return listed,
-        }
-        sleep(ELECTION_POLL).await;
     }
 }
 
@@ -197,19 +176,6 @@ mod tests {
             health: None,
             repairs: Vec::new(),
             disk_usage: None,
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn listing_waits_for_an_election_but_not_for_a_lost_quorum() {
-        for (leaderless_seconds, is_listed) in [(2, true), (60, false)] {
-            let begun = Instant::now();
-            let list = || async {
-                let is_leaderless = begun.elapsed().as_secs() < leaderless_seconds;
-                if is_leaderless { Err(TaskError::NoLeader(ShardId(1))) } else { Ok(()) }
-            };
-            assert_eq!(after_elections(list).await.is_ok(), is_listed);
-            assert!(begun.elapsed() <= ELECTION_WAIT);
         }
     }
 

@@ -26,6 +26,7 @@ use tracing::warn;
 use super::{
     access::BackupWorkers,
     archive::archive_group,
+    election_wait::retry,
     error::TaskError,
     group_reader::StoredGroup,
     job::BackupJob,
@@ -35,6 +36,9 @@ use super::{
     rollback_guard::RollbackGuard,
     worker::GroupProgress,
 };
+
+/// Time for which a group may have no leader: a few elections on a busy cluster.
+const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 /// Name under which a panic of a snapshot run is reported.
 pub const SNAPSHOT_JOB: &str = "backup-snapshot";
@@ -158,7 +162,7 @@ impl SnapshotMaker<'_> {
     /// # Errors
     /// Fails if a group cannot be read or stored. The next snapshot reuses the data written so far.
     pub async fn make(&self) -> Result<SnapshotRecord, TaskError> {
-        let groups = self.replicas.groups().await?;
+        let groups = self.groups().await?;
         let guard = RollbackGuard::open(self.workers, self.replicas, self.job).await?;
         guard.check_all(&groups).await?;
         if !self.has_archive {
@@ -174,6 +178,12 @@ impl SnapshotMaker<'_> {
         made.unwrap_or(Err(TaskError::Panicked))
     }
 
+    /// Lists all groups, after any election among them.
+    async fn groups(&self) -> Result<Vec<BackedUpGroup>, TaskError> {
+        let is_election = |error: &TaskError| matches!(error, TaskError::NoLeader(_));
+        retry(ELECTION_WAIT, is_election, || self.replicas.groups()).await
+    }
+
     async fn read_and_commit(
         &self,
         groups: Vec<BackedUpGroup>,
@@ -185,7 +195,7 @@ impl SnapshotMaker<'_> {
         // Each group was read at a different time. Archiving all logs up to now makes them
         // consistent.
         let time = Timestamp::now();
-        let mut groups = self.replicas.groups().await?;
+        let mut groups = self.groups().await?;
         // A group created in the meantime goes into the next snapshot.
         groups.retain(|group| read.contains_key(&group.shard));
         for group in &groups {
@@ -318,7 +328,7 @@ impl SnapshotMaker<'_> {
                 return Err(causes.swap_remove(0));
             }
             tokio::time::sleep(ROUND_PAUSE).await;
-            groups = self.replicas.groups().await?;
+            groups = self.groups().await?;
             groups.retain(is_due);
         }
         Err(TaskError::Internal("no Raft group could be backed up".to_owned()))

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tracing::warn;
 
 use super::BackupService;
-use crate::{error::ServiceError, peers};
+use crate::{election_wait::retry, error::ServiceError, peers};
 
 /// Timeout for archiving at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,8 +18,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a cluster retries, because a leader may just have stopped. An election takes
 /// about a second.
 const RETRY_FOR: Duration = Duration::from_secs(3);
-
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 impl BackupService {
     /// Archives the latest changes, if this node is the coordinator and has a repository.
@@ -39,12 +37,16 @@ impl BackupService {
                 return;
             }
             let retry_for = if self.replicas.is_alone { Duration::ZERO } else { RETRY_FOR };
-            if let Err(cause) = retry(retry_for, || self.request_flush()).await {
-                warn!(
-                    cause,
-                    "the latest changes may not be in the backup yet; a running cluster archives them"
-                );
-            }
+            let attempts = retry(retry_for, |_| true, || self.request_flush());
+            let cause = match timeout(FLUSH_TIMEOUT, attempts).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("timeout after {}s", FLUSH_TIMEOUT.as_secs()),
+            };
+            warn!(
+                cause,
+                "the latest changes may not be in the backup yet; a running cluster archives them"
+            );
         })
     }
 
@@ -65,44 +67,5 @@ impl BackupService {
         self.archive_logs(&job).await;
         let problem = (self.archive.lock().as_ref()).and_then(|archive| archive.problem.clone());
         problem.map_or(Ok(()), |cause| Err(ServiceError::Unavailable(cause)))
-    }
-}
-
-/// Repeats a failing `flush` for `retry_for`. Returns the last cause of failure.
-async fn retry<F: Future<Output = Result<(), ServiceError>>>(
-    retry_for: Duration,
-    flush: impl Fn() -> F,
-) -> Result<(), String> {
-    let end = Instant::now() + retry_for;
-    let attempts = async move {
-        loop {
-            let flushed = flush().await.map_err(|error| error.to_string());
-            if flushed.is_ok() || Instant::now() >= end {
-                return flushed;
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-    };
-    let flushed = timeout(FLUSH_TIMEOUT, attempts).await;
-    flushed.unwrap_or_else(|_| Err(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn flush_outlasts_an_election_but_not_a_lost_quorum() {
-        for (leaderless_seconds, is_flushed) in [(2, true), (60, false)] {
-            let begun = Instant::now();
-            let flush = || async move {
-                match begun.elapsed().as_secs() < leaderless_seconds {
-                    true => Err(ServiceError::Unavailable("no leader".to_owned())),
-                    false => Ok(()),
-                }
-            };
-            assert_eq!(retry(RETRY_FOR, flush).await.is_ok(), is_flushed);
-            assert!(begun.elapsed() <= RETRY_FOR + RETRY_PAUSE);
-        }
     }
 }
