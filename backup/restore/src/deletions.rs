@@ -22,10 +22,8 @@ use super::{
 /// Messages that were removed from a mailbox.
 #[derive(Default)]
 pub(super) struct Deletions {
-    /// Last mailbox that each message was removed from, preferring mailboxes other than the trash.
-    messages: HashMap<MessageId, (MailboxId, PastMessage)>,
-    /// Time of each removal in `messages`.
-    times: HashMap<MessageId, Timestamp>,
+    /// Last removal of each message, preferring mailboxes other than the trash.
+    messages: HashMap<MessageId, Removal>,
     /// State of each mailbox in `messages` when a message was last removed from it.
     mailboxes: HashMap<MailboxId, MailboxInfo>,
     /// Rights that each mailbox granted at every removal. Its owner may have deleted messages in
@@ -37,6 +35,13 @@ pub(super) struct Deletions {
     pub(super) first: Option<Timestamp>,
     /// Time at which the last message was removed.
     pub(super) last: Option<Timestamp>,
+}
+
+/// Removal of a message from a mailbox.
+struct Removal {
+    mailbox: MailboxId,
+    time: Timestamp,
+    message: PastMessage,
 }
 
 fn is_trash(mailbox: &MailboxInfo) -> bool {
@@ -92,8 +97,8 @@ impl Deletions {
                 self.first.get_or_insert(time);
                 self.last = Some(time);
                 if !is_trash(&info) || !self.messages.contains_key(&message.entry.message) {
-                    self.times.insert(message.entry.message, time);
-                    self.messages.insert(message.entry.message, (id, message));
+                    self.messages
+                        .insert(message.entry.message, Removal { mailbox: id, time, message });
                 }
             }
             self.mailboxes.insert(id, info);
@@ -171,7 +176,7 @@ impl Deletions {
         let filed = filed.flat_map(|mailbox| &mailbox.messages);
         let filed: HashSet<MessageId> = filed.map(|message| message.entry.message).collect();
         let mut by_mailbox: BTreeMap<MailboxId, Vec<PastMessage>> = BTreeMap::new();
-        for (id, (mailbox, message)) in &self.messages {
+        for (id, Removal { mailbox, message, .. }) in &self.messages {
             if !filed.contains(id) {
                 by_mailbox.entry(*mailbox).or_default().push(message.clone());
             }
@@ -206,7 +211,9 @@ impl Deletions {
     fn superseded(&self, deleted: &[PastMailbox]) -> HashSet<MessageId> {
         let mut removals = Vec::new();
         for PastMailbox { info, messages, .. } in deleted {
-            removals.extend(messages.iter().map(|it| (self.times[&it.entry.message], info, it)));
+            removals.extend(
+                messages.iter().map(|it| (self.messages[&it.entry.message].time, info, it)),
+            );
         }
         removals.sort_by_key(|(time, _, message)| (*time, message.entry.uid));
         let mut earlier: HashMap<_, VecDeque<(Timestamp, MessageId)>> = HashMap::new();
