@@ -26,7 +26,7 @@ pub const RETAINED: &str = "Removed during migration";
 
 /// Name of [`RETAINED`] on the old server after a rollback. It differs so that the next migration
 /// can copy that folder like any other.
-const RETURNED: &str = "Kept during migration";
+pub(crate) const RETURNED: &str = "Kept during migration";
 
 /// Returns the name under which a rollback creates a local folder on the old server.
 pub(crate) fn returned_name(name: &MailboxName) -> MailboxName {

@@ -158,7 +158,8 @@ impl Pass<'_> {
         may_divert: bool,
     ) -> Result<(), Fault> {
         let folders = self.mail.folders().await?.folders;
-        if folders.iter().all(|folder| Some(folder.id) != self.checkpoint.links[at].mailbox) {
+        let folder = folders.iter().find(|of| Some(of.id) == self.checkpoint.links[at].mailbox);
+        if folder.is_none() {
             let stored = self.stored_in_any_folder(at, uids.clone(), &folders).await?;
             uids = uids.difference(&stored);
             let link = &mut self.checkpoint.links[at];
@@ -166,7 +167,6 @@ impl Pass<'_> {
         }
         let link = &self.checkpoint.links[at];
         // Like a delivery, mail for a deleted folder goes to INBOX.
-        let folder = folders.iter().find(|folder| Some(folder.id) == link.mailbox);
         let folder = folder
             .or_else(|| folders.iter().find(|folder| Some(&folder.name) == link.name.as_ref()));
         let folder = folder.or_else(|| folders.iter().find(|folder| folder.name.is_inbox()));

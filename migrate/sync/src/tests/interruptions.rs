@@ -11,12 +11,9 @@ use mailrook_types::{FlagUpdate, Flags, SystemFlags};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::rig::*;
-use crate::{AccountSync, RETAINED, SyncError, SyncReport};
+use crate::{AccountSync, RETAINED, SyncError, SyncReport, retention::RETURNED};
 
 const FOLDERS: [&str; 5] = ["INBOX", "A", "A/a", "B", "B/a"];
-
-/// Folder of the old server into which a rollback returns retained mail.
-const RETURNED: &str = "Kept during migration";
 
 type Operation = for<'a> fn(&'a mut AccountSync) -> BoxFuture<'a, Result<SyncReport, SyncError>>;
 
