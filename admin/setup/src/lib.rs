@@ -319,6 +319,7 @@ impl Setup<'_> {
                 let filter = self.add_site_settings(&client, &planned, machine.starter)?.filter;
                 report.lacks_blocklists = filter.enabled && filter.list.is_empty();
                 self.add_mail(&client, planned.account, &planned.config, &mut report)?;
+                self.note_earlier_site(&client, &mut report);
             } else if !planned.blocklists.is_empty() {
                 self.add_site_settings(&client, &planned, machine.starter)?;
             }

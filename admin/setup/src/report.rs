@@ -38,6 +38,9 @@ pub struct SetupReport {
     /// File with the secret key of the backups, if it is still on this machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_key: Option<PathBuf>,
+    /// Backup location, if it holds an earlier site. The server then defers all mail and logins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier_site: Option<String>,
     /// True if the site is known to use no DNS blocklist.
     #[serde(skip)]
     pub lacks_blocklists: bool,
@@ -87,14 +90,31 @@ pub fn host_records(host: &Domain, addresses: &[IpAddr]) -> Vec<DnsRecord> {
 impl SetupReport {
     /// Formats the report as human-readable text.
     pub fn text(&self, config: &Config) -> String {
+        let steps = match &self.earlier_site {
+            Some(location) => {
+                self.start() + &backup::recovery_instructions(location, &self.program())
+            }
+            None => self.first_steps(config),
+        };
+        steps + &backup::instructions(config, &self.program(), self.backup_key.as_deref())
+    }
+
+    /// Formats the command that starts the server, unless that runs.
+    fn start(&self) -> String {
+        match self.runs {
+            true => String::new(),
+            false => format!("\nStart the server:\n  {} serve\n", self.program()),
+        }
+    }
+
+    /// Formats the steps that bring a new site into use.
+    fn first_steps(&self, config: &Config) -> String {
         let mut text = String::new();
         if let Some(account) = &self.account {
             text += &self.programs(account, config);
         }
         text += &self.trust(config);
-        if !self.runs {
-            let _ = write!(text, "\nStart the server:\n  {} serve\n", self.program());
-        }
+        text += &self.start();
         if self.takes_nodes {
             text += "\nTo add a machine, run `mailrook node token` here and `mailrook setup --join -` on \
              that machine.\n";
@@ -124,7 +144,6 @@ impl SetupReport {
             );
         }
         text + &self.left()
-            + &backup::instructions(config, &self.program(), self.backup_key.as_deref())
     }
 
     /// Formats the mail client settings.
@@ -299,6 +318,7 @@ mod tests {
 
         let text = first.text(&config("imaps = [\"192.0.2.7:993\"]\n"));
         assert!(text.contains("ca.pem --resolve mail.example.org:993:192.0.2.7 --user"), "{text}");
+        assert!(text.contains("  mailrook setup --webmail 192.0.2.7:443\n"), "{text}");
 
         let text = first.text(&config("[acme]\naccept_terms = true\n"));
         assert!(!text.contains("--acme") && !text.contains("--cacert"), "{text}");

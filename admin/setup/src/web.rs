@@ -1,5 +1,7 @@
 //! ACME and the webmail in a setup: their options and prompts.
 
+use std::net::SocketAddr;
+
 use mailrook_admin_cli::CliError;
 use mailrook_config::{AcmeConfig, Config, ListenAddress};
 
@@ -108,7 +110,14 @@ fn offer_ca(config: &Config) -> String {
 pub fn instructions(config: &Config, program: &str) -> String {
     let port = match config.listen.https.first() {
         None => {
-            return format!("\nThe webmail is off. To enable it:\n  {program} setup --webmail\n");
+            // A server that keeps to one of the machine's addresses should not take all for the webmail.
+            let address = match config.listen.imaps.first() {
+                Some(ListenAddress::Tcp(own)) => format!(" {}", SocketAddr::new(own.ip(), 443)),
+                _ => String::new(),
+            };
+            return format!(
+                "\nThe webmail is off. To enable it:\n  {program} setup --webmail{address}\n"
+            );
         }
         Some(ListenAddress::Any(port)) => *port,
         Some(ListenAddress::Tcp(address)) => address.port(),
