@@ -248,6 +248,45 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn setup_beside_old_backups_leads_to_their_recovery() {
+    let dns = TestDnsServer::start().await.unwrap();
+    let (lost, new) = (Machine::new(&dns), Machine::new(&dns));
+    let path = |name: &str| lost.folder.path().join(name).display().to_string();
+    let (repository, key) = (path("backup"), path("backup.key"));
+    let set_up = |machine: &Machine| {
+        let mut command = machine.first();
+        command.args(["--backup", &repository, "--backup-key", &key]);
+        let (code, printed, said) = typed(command, PASSWORD);
+        assert_eq!(code, 0, "{printed}{said}");
+        printed
+    };
+    let run = |arguments: &[&str]| typed(new.command(arguments), "");
+
+    assert!(set_up(&lost).contains("_domainkey"));
+    let server = lost.serve();
+    deliver(lost.port("smtp"), ALICE, "hello");
+    // The first request may join a backup that is running.
+    (0..2).for_each(|_| drop(lost.admin(&["backup", "create"])));
+    drop(server);
+
+    let printed = set_up(&new);
+    assert!(printed.contains(" serve\n") && printed.contains(" recover --key "), "{printed}");
+    assert!(!printed.contains("_domainkey") && !printed.contains("curl"), "{printed}");
+    let server = new.serve();
+    let (code, printed, said) = run(&["recover", "--key", &key, "--yes"]);
+    assert!(code == 0 && printed.contains(&format!("{repository}: backed up")), "{printed}{said}");
+    assert_eq!(new.messages(), 1);
+
+    // Earlier deletions are in the lost site's backups.
+    (0..2).for_each(|_| drop(new.admin(&["backup", "create"])));
+    // Otherwise the command would wait for the server's next log archive.
+    drop(server);
+    let said =
+        run(&["restore", "account", ALICE, "--key", &key, "--deleted-since", "3 days ago"]).2;
+    assert!(said.contains(&format!("{repository}/sites/0001")), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn killed_setup_resumes_without_duplicating_keys_or_accounts() {
     let dns = TestDnsServer::start().await.unwrap();
     let machine = Machine::new(&dns);

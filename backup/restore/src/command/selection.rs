@@ -4,7 +4,7 @@ use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_types::{ShardId, Timestamp};
 
-use super::{SourceArguments, archive_wait::wait_for_archive};
+use super::{SourceArguments, archive_wait::wait_for_archive, backup::other_sites};
 use crate::{repository::RepositorySource, selection::Selection};
 
 /// Options that select messages.
@@ -46,7 +46,15 @@ impl SelectionArguments {
                 let text = "--deleted-since must be earlier than --at";
                 return Err(CliError::Usage(text.to_owned()));
             }
-            source = source.rewound(since, &|text| context.output.warn(text))?;
+            let warn_of_start = |text: &str| {
+                context.output.warn(text);
+                // A site that was restored has left its earlier backups behind.
+                if let Some(others) = arguments.target(context).ok().as_ref().and_then(other_sites)
+                {
+                    context.output.warn(others.trim_end());
+                }
+            };
+            source = source.rewound(since, &warn_of_start)?;
         }
         let words = self.search.as_deref().unwrap_or_default().to_lowercase();
         let selection = Selection {

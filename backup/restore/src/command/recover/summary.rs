@@ -124,11 +124,17 @@ impl<'a> Summary<'a> {
     pub(super) fn announce_site(&mut self, backup: &SiteBackup) {
         for site in &backup.sites {
             let time = Timestamp(site.last_ms.unwrap_or_default()).rfc3339();
-            self.say(&format!("  {}: backed up until {time}", site.path));
+            // The first site is in the location itself, which `--from` would take to mean the newest.
+            let option = match backup.sites.len() == 1 || site.target.is_at(&site.path) {
+                true => String::new(),
+                false => format!(" (select it with --from {})", site.path),
+            };
+            self.say(&format!("  {}: backed up until {time}{option}", site.target));
         }
         let time = backup.time().unwrap_or_default().rfc3339();
+        let chosen = if backup.sites.len() == 1 { "That site" } else { "The newest" };
         self.say(&format!(
-            "The newest will be restored as it was at {time}. Mail and changes after that are lost. \
+            "{chosen} will be restored as it was at {time}. Mail and changes after that are lost. \
              Its backup stays as it is, and new backups go beside it."
         ));
         let Recover { config, identity, .. } = self.command;
