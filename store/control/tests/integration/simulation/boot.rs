@@ -62,7 +62,7 @@ impl FreeSpaceSource for Room {
 }
 
 /// Address registry without a use, as the simulated network knows all nodes.
-struct Known;
+pub struct Known;
 
 impl PeerAddressRegistry for Known {
     fn set(&self, _node: NodeId, _address: &str) {}
@@ -80,7 +80,7 @@ impl CredentialPresenter for Believed {
 }
 
 /// Credentials that are never used, as no CA is handed over; keys cannot come from the seed.
-fn credentials(folder: &Path, id: NodeId) -> NodeCredentialStore {
+pub fn credentials(folder: &Path, id: NodeId) -> NodeCredentialStore {
     let files = NodeCredentialFiles::in_folder(folder);
     if !files.exists() {
         files.create_with_new_ca(1, id).unwrap();

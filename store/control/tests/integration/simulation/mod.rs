@@ -8,7 +8,7 @@
 #![allow(clippy::print_stdout, reason = "a test says how it went")]
 
 mod agents;
-mod boot;
+pub mod boot;
 mod chance;
 mod copies;
 mod disk;
