@@ -216,9 +216,13 @@ impl World {
 /// Makes one change on the old server, which may refuse it.
 async fn change_there(client: &mut ImapClient, rng: &mut StdRng, n: u32) {
     let (from, to) = (pick(rng), pick(rng));
-    if let Err(refusal) = client.select(from.as_bytes()).await {
-        let created = client.create(from.as_bytes(), None).await;
-        return created.unwrap_or_else(|error| panic!("{from}: {refusal}, and {error}"));
+    if client.select(from.as_bytes()).await.is_err() {
+        // Dovecot can bring back a deleted folder that the worker's session has open.
+        if let Err(refusal) = client.create(from.as_bytes(), None).await {
+            println!("{from} has reappeared: {refusal}");
+            client.select(from.as_bytes()).await.unwrap();
+        }
+        return;
     }
     let uid = client.uids().await.unwrap().iter().choose(rng).into_iter().collect();
     let _ = match rng.random_range(0..12) {
