@@ -150,6 +150,9 @@ pub struct BackupStatus {
     /// True if another copy of this server uses the repository. Queued mail is not sent.
     #[serde(default)]
     pub cloned: bool,
+    /// True while this new cluster is still looking for an earlier site in `to`.
+    #[serde(default)]
+    pub searching: bool,
     /// True if this new cluster has found an earlier site in `to`, and defers all mail and logins.
     #[serde(default)]
     pub awaits_recovery: bool,

@@ -7,7 +7,6 @@ use std::{
 };
 
 use clap::Args;
-use mailrook_admin_api::{AdminClient, AdminRequest};
 use mailrook_admin_cli::{CliError, backup_public_key};
 use mailrook_config::{BackupConfig, Config};
 use mailrook_privileges::make_open_folder;
@@ -16,9 +15,7 @@ use crate::{
     PlannedConfiguration, Setup,
     answers::InvalidAnswer,
     configuration::{quoted, with_setting},
-    missing, questions,
-    report::SetupReport,
-    temporary_server,
+    missing, questions, temporary_server,
 };
 
 /// Stands for the public key until that exists, so that planning creates no file.
@@ -145,16 +142,6 @@ impl Setup<'_> {
         Ok(format!("{keys}s3_secret_key_file = {}\n", quoted(file.display())))
     }
 
-    /// Records that the server waits for an earlier site to be restored. That brings back the site's
-    /// DKIM keys, so the records of the new ones must not be published.
-    pub(crate) fn note_earlier_site(&self, client: &AdminClient, report: &mut SetupReport) {
-        let status = self.runtime.block_on(client.send(AdminRequest::status())).ok();
-        if let Some(backup) = status.and_then(|it| it.backup).filter(|it| it.awaits_recovery) {
-            report.earlier_site = Some(backup.to);
-            report.records.clear();
-        }
-    }
-
     /// Path at which setup keeps or creates the secret key.
     pub(crate) fn backup_key_file(&self) -> PathBuf {
         let given = self.arguments.backups.backup_key.as_ref().map(PathBuf::from);
@@ -168,16 +155,6 @@ pub fn make_key(program: &Path, file: &Path) -> Result<(), CliError> {
     let file = std::path::absolute(file).map_err(failed)?;
     file.parent().map_or(Ok(()), make_open_folder).map_err(failed)?;
     temporary_server::run(Command::new(program).args(["backup", "key"]).arg(file))
-}
-
-/// Tells the administrator to restore the earlier site in `location`, or to give it up.
-pub fn recovery_instructions(location: &str, program: &str) -> String {
-    format!(
-        "\n{location} holds the backups of an earlier site, so this server defers all mail and \
-         logins.\nTo restore that site, with its accounts and DKIM keys, give its secret key:\n  \
-         {program} recover --key backup.key\nTo begin without it, and then see the DNS records to \
-         publish:\n  {program} recover --start-afresh\n  {program} setup\n"
-    )
 }
 
 /// Tells the administrator to enable backups, or to take away a secret key that is still here.

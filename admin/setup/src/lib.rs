@@ -20,6 +20,7 @@ mod blocklists;
 mod certificate;
 mod configuration;
 mod console;
+mod earlier_site;
 mod files;
 mod first_account;
 mod join_token;
@@ -319,7 +320,9 @@ impl Setup<'_> {
                 let filter = self.add_site_settings(&client, &planned, machine.starter)?.filter;
                 report.lacks_blocklists = filter.enabled && filter.list.is_empty();
                 self.add_mail(&client, planned.account, &planned.config, &mut report)?;
-                self.note_earlier_site(&client, &mut report);
+                if planned.config.backup.to.is_some() {
+                    self.look_for_earlier_site(&client, &mut report);
+                }
             } else if !planned.blocklists.is_empty() {
                 self.add_site_settings(&client, &planned, machine.starter)?;
             }

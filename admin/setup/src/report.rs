@@ -13,7 +13,7 @@ use mailrook_config::{self, Config, DEFAULT_PATH};
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
-use super::{backup, blocklists, certificate::for_shell, console, web};
+use super::{backup, blocklists, certificate::for_shell, console, earlier_site, web};
 
 /// `mailrook doctor` checks to omit from the report, which already lists these records as still to
 /// be published.
@@ -90,31 +90,20 @@ pub fn host_records(host: &Domain, addresses: &[IpAddr]) -> Vec<DnsRecord> {
 impl SetupReport {
     /// Formats the report as human-readable text.
     pub fn text(&self, config: &Config) -> String {
-        let steps = match &self.earlier_site {
-            Some(location) => {
-                self.start() + &backup::recovery_instructions(location, &self.program())
-            }
-            None => self.first_steps(config),
-        };
-        steps + &backup::instructions(config, &self.program(), self.backup_key.as_deref())
-    }
-
-    /// Formats the command that starts the server, unless that runs.
-    fn start(&self) -> String {
-        match self.runs {
-            true => String::new(),
-            false => format!("\nStart the server:\n  {} serve\n", self.program()),
-        }
-    }
-
-    /// Formats the steps that bring a new site into use.
-    fn first_steps(&self, config: &Config) -> String {
         let mut text = String::new();
-        if let Some(account) = &self.account {
+        // A recovery replaces the account.
+        let account = self.account.as_ref().filter(|_| self.earlier_site.is_none());
+        if let Some(account) = account {
             text += &self.programs(account, config);
         }
         text += &self.trust(config);
-        text += &self.start();
+        if !self.runs {
+            let _ = write!(text, "\nStart the server:\n  {} serve\n", self.program());
+        }
+        if let Some(location) = &self.earlier_site {
+            text +=
+                &earlier_site::instructions(location, &self.program(), self.backup_key.as_deref());
+        }
         if self.takes_nodes {
             text += "\nTo add a machine, run `mailrook node token` here and `mailrook setup --join -` on \
              that machine.\n";
@@ -127,14 +116,14 @@ impl SetupReport {
                 self.program()
             );
         }
-        if let Some(account) = &self.account {
+        if let Some(account) = account {
             text += &self.trial(account, config);
         }
-        if self.lacks_blocklists {
+        if self.lacks_blocklists && self.earlier_site.is_none() {
             text += &blocklists::instructions(&self.program());
         }
         text += &web::instructions(config, &self.program());
-        text += &console::instructions(config, &self.program(), self.account.as_ref());
+        text += &console::instructions(config, &self.program(), account);
         if let (Some(domain), false) = (&self.domain, self.records.is_empty()) {
             let _ = write!(
                 text,
@@ -144,6 +133,7 @@ impl SetupReport {
             );
         }
         text + &self.left()
+            + &backup::instructions(config, &self.program(), self.backup_key.as_deref())
     }
 
     /// Formats the mail client settings.
@@ -216,7 +206,7 @@ impl SetupReport {
         if let Some(why) = &self.not_examined {
             return format!("\n{why}\n");
         }
-        if self.domain.is_none() {
+        if self.domain.is_none() || self.earlier_site.is_some() {
             return String::new();
         }
         let has_address =

@@ -270,7 +270,9 @@ async fn setup_beside_old_backups_leads_to_their_recovery() {
     drop(server);
 
     let printed = set_up(&new);
-    assert!(printed.contains(" serve\n") && printed.contains(" recover --key "), "{printed}");
+    for needed in ["fingerprint", " serve\n", " recover --key FILE\n", "keep both"] {
+        assert!(printed.contains(needed), "{printed}");
+    }
     assert!(!printed.contains("_domainkey") && !printed.contains("curl"), "{printed}");
     let server = new.serve();
     let (code, printed, said) = run(&["recover", "--key", &key, "--yes"]);

@@ -108,6 +108,7 @@ impl BackupService {
             probed: false,
             diverged: archive.is_diverged,
             cloned: site.state.is_clone,
+            searching: matches!(site.check(), Some(RepositoryCheck::Pending(_))),
             awaits_recovery: site.check() == Some(RepositoryCheck::AwaitsRecovery),
             occupied: site.check() == Some(RepositoryCheck::Occupied),
             abandoned: archive.abandoned_ms.into_iter().map(exact_time).collect(),
