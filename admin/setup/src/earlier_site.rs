@@ -1,12 +1,13 @@
 //! Setup of a server whose backup location holds an earlier site, which it is probably to replace.
 
 use std::{
+    fmt::Write as _,
     path::Path,
     thread::sleep,
     time::{Duration, Instant},
 };
 
-use mailrook_admin_api::{AdminClient, AdminRequest, BackupStatus};
+use mailrook_admin_api::{AdminClient, AdminRequest, BackupStatus, DnsRecord, zone_text};
 
 use crate::{Setup, report::SetupReport};
 
@@ -15,9 +16,19 @@ const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Warning for a search that has not ended.
+pub const UNANSWERED: &str = "the backup location has not answered, so nothing is backed up yet. If \
+    it holds the backups of an earlier site, do not publish these DNS records. `mailrook status` \
+    shows the cause";
+
 impl Setup<'_> {
-    /// Records in the report whether the server waits for an earlier site to be restored.
-    pub(crate) fn look_for_earlier_site(&self, client: &AdminClient, report: &mut SetupReport) {
+    /// Records in the report whether the server waits for an earlier site to be restored. Returns
+    /// false if that is not known yet.
+    pub(crate) fn look_for_earlier_site(
+        &self,
+        client: &AdminClient,
+        report: &mut SetupReport,
+    ) -> bool {
         let begun = Instant::now();
         while begun.elapsed() < SEARCH_WAIT_MAX {
             match self.runtime.block_on(client.send(AdminRequest::status())).map(|it| it.backup) {
@@ -25,32 +36,44 @@ impl Setup<'_> {
                 Ok(Some(BackupStatus { awaits_recovery: true, to, .. })) => {
                     report.earlier_site = Some(to);
                     // The recovery replaces the domain's DKIM keys, and its other records exist.
-                    return report.records.retain(|record| ["A", "AAAA"].contains(&&*record.kind));
+                    report.records.retain(|record| ["A", "AAAA"].contains(&&*record.kind));
+                    return true;
                 }
-                Ok(_) => return,
+                Ok(_) => return true,
             }
         }
-        self.output.warn(
-            "the backup location has not answered. If it holds the backups of an earlier site, \
-             publish no DNS records yet, and see `mailrook status`",
-        );
+        false
     }
 }
 
-/// Tells the administrator to restore the site in `location`, or to give it up. `key` is the file
-/// with the secret key of new backups.
-pub fn instructions(location: &str, program: &str, key: Option<&Path>) -> String {
-    let both = key.map(|key| {
-        format!(
-            "If {} is not that site's key, keep both: neither replaces the other.\n",
-            key.display()
-        )
-    });
-    format!(
+/// Tells the administrator to restore the site in `location`, or to give it up. `records` have this
+/// machine's addresses, and `key` is the file with the secret key of new backups.
+pub fn instructions(
+    location: &str,
+    program: &str,
+    records: &[DnsRecord],
+    key: Option<&Path>,
+) -> String {
+    let mut text = format!(
         "\n{location} holds the backups of an earlier site, so this server defers all mail and \
          logins.\nTo restore that site, give the file with its secret key:\n  {program} recover \
-         --key FILE\n{}To begin without that site, and then see the DNS records to publish:\n  \
-         {program} recover --start-afresh\n  {program} setup\n",
-        both.unwrap_or_default()
-    )
+         --key FILE\nTo begin without that site, and then see the DNS records to publish:\n  \
+         {program} recover --start-afresh\n  {program} setup\n"
+    );
+    if !records.is_empty() {
+        let records = zone_text(records);
+        let _ = write!(
+            text,
+            "\nIf you restore the site, only these DNS records may change:\n\n{records}"
+        );
+    }
+    if let Some(key) = key {
+        let _ = write!(
+            text,
+            "\nThe secret key of new backups is in {}. Move it off the server, to two places.\nIf the \
+             earlier site has another key, KEEP BOTH: this one does not open its backups.\n",
+            key.display()
+        );
+    }
+    text
 }

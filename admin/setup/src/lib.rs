@@ -308,6 +308,7 @@ impl Setup<'_> {
             self_signed: self_signed(&planned.config),
             ..SetupReport::default()
         };
+        let mut is_backup_unanswered = false;
         if machine.runs || temporary.is_some() || machine.starter == ServerStarter::Systemd {
             let client = AdminClient::new(&planned.config.admin.socket);
             self.runtime
@@ -320,9 +321,8 @@ impl Setup<'_> {
                 let filter = self.add_site_settings(&client, &planned, machine.starter)?.filter;
                 report.lacks_blocklists = filter.enabled && filter.list.is_empty();
                 self.add_mail(&client, planned.account, &planned.config, &mut report)?;
-                if planned.config.backup.to.is_some() {
-                    self.look_for_earlier_site(&client, &mut report);
-                }
+                is_backup_unanswered = planned.config.backup.to.is_some()
+                    && !self.look_for_earlier_site(&client, &mut report);
             } else if !planned.blocklists.is_empty() {
                 self.add_site_settings(&client, &planned, machine.starter)?;
             }
@@ -336,6 +336,9 @@ impl Setup<'_> {
             report.findings.retain(|found| found.subsystem != Some(Subsystem::Configuration));
         }
         self.output.print(&report, || report.text(&planned.config));
+        if is_backup_unanswered {
+            self.output.warn(earlier_site::UNANSWERED);
+        }
         Ok(())
     }
 

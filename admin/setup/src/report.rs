@@ -91,22 +91,22 @@ impl SetupReport {
     /// Formats the report as human-readable text.
     pub fn text(&self, config: &Config) -> String {
         let mut text = String::new();
-        // A recovery replaces the account.
-        let account = self.account.as_ref().filter(|_| self.earlier_site.is_none());
-        if let Some(account) = account {
+        // A recovery replaces the account, the DKIM keys and the site's settings.
+        if let (Some(account), None) = (&self.account, &self.earlier_site) {
             text += &self.programs(account, config);
         }
         text += &self.trust(config);
         if !self.runs {
             let _ = write!(text, "\nStart the server:\n  {} serve\n", self.program());
         }
-        if let Some(location) = &self.earlier_site {
-            text +=
-                &earlier_site::instructions(location, &self.program(), self.backup_key.as_deref());
-        }
         if self.takes_nodes {
             text += "\nTo add a machine, run `mailrook node token` here and `mailrook setup --join -` on \
              that machine.\n";
+        }
+        if let Some(location) = &self.earlier_site {
+            let key = self.backup_key.as_deref();
+            return text
+                + &earlier_site::instructions(location, &self.program(), &self.records, key);
         }
         if let Some(primary) = &self.possible_primary {
             let _ = write!(
@@ -116,14 +116,14 @@ impl SetupReport {
                 self.program()
             );
         }
-        if let Some(account) = account {
+        if let Some(account) = &self.account {
             text += &self.trial(account, config);
         }
-        if self.lacks_blocklists && self.earlier_site.is_none() {
+        if self.lacks_blocklists {
             text += &blocklists::instructions(&self.program());
         }
         text += &web::instructions(config, &self.program());
-        text += &console::instructions(config, &self.program(), account);
+        text += &console::instructions(config, &self.program(), self.account.as_ref());
         if let (Some(domain), false) = (&self.domain, self.records.is_empty()) {
             let _ = write!(
                 text,
@@ -206,7 +206,7 @@ impl SetupReport {
         if let Some(why) = &self.not_examined {
             return format!("\n{why}\n");
         }
-        if self.domain.is_none() || self.earlier_site.is_some() {
+        if self.domain.is_none() {
             return String::new();
         }
         let has_address =
