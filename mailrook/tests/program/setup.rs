@@ -270,10 +270,14 @@ async fn setup_beside_old_backups_leads_to_their_recovery() {
     drop(server);
 
     let printed = set_up(&new);
-    for needed in ["fingerprint", " serve\n", " recover --key FILE\n", "keep both"] {
+    for needed in ["fingerprint", " serve\n", " recover --key FILE\n", "KEEP BOTH"] {
         assert!(printed.contains(needed), "{printed}");
     }
-    assert!(!printed.contains("_domainkey") && !printed.contains("curl"), "{printed}");
+    for misleading in ["_domainkey", "domain dns", "curl"] {
+        assert!(!printed.contains(misleading), "{printed}");
+    }
+    let (code, _, said) = run(&["recover", "--start-afresh", "--yes"]);
+    assert!(code == 1 && said.contains("start the server"), "{said}");
     let server = new.serve();
     let (code, printed, said) = run(&["recover", "--key", &key, "--yes"]);
     assert!(code == 0 && printed.contains(&format!("{repository}: backed up")), "{printed}{said}");

@@ -64,7 +64,9 @@ impl SiteBackup {
         };
         let unreadable = |cause: String| {
             refused(format!(
-                "cannot read the backup: {cause}. To go on without it, leave out --key"
+                "cannot read the backup: {}. `mailrook backup list` shows the backups, and --from \
+                 selects others. To go on without a backup, leave out --key",
+                cause.trim_end_matches('.')
             ))
         };
         backup.sites = sites(repository).map_err(|error| unreadable(error.to_string()))?;

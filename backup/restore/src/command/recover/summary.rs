@@ -12,7 +12,10 @@ use serde_json::json;
 use super::{Recover, pair::describe_pair, site_backup::SiteBackup};
 use crate::{
     cluster_import::HeldJob,
-    command::{backup::refused, cluster::held_text},
+    command::{
+        backup::{other_sites, refused},
+        cluster::held_text,
+    },
     losses::Losses,
     merge::MergeReport,
 };
@@ -131,6 +134,12 @@ impl<'a> Summary<'a> {
             };
             self.say(&format!("  {}: backed up until {time}{option}", site.target));
         }
+        // `--from` may have selected a site although there are newer ones.
+        if let [site] = &backup.sites[..]
+            && let Some(others) = other_sites(&site.target)
+        {
+            self.say(others.trim_end());
+        }
         let time = backup.time().unwrap_or_default().rfc3339();
         let chosen = if backup.sites.len() == 1 { "That site" } else { "The newest" };
         self.say(&format!(
@@ -236,7 +245,11 @@ impl<'a> Summary<'a> {
         let is_partial = !self.losses.is_empty() || !self.merged.iter().all(|of| of.is_complete());
         match (is_partial, self.needs_key && !self.has_plan()) {
             (true, _) => Some("some mail could not be brought back: see above".to_owned()),
-            (_, true) => Some("the backup has mail that this site lacks: add --key".to_owned()),
+            (_, true) => Some(
+                "the backup has mail that this site lacks: add --key. To go on without that mail, \
+                 see `mailrook status`"
+                    .to_owned(),
+            ),
             _ => None,
         }
     }
