@@ -60,10 +60,13 @@ fn same_answer(
         )))
     };
     let without_news = |lines: &[&Vec<u8>]| {
-        // A lower HIGHESTMODSEQ takes the place of news that must wait (RFC 7162 §3.2).
-        let lines =
-            lines.iter().filter(|line| !is_news(line) && !line.starts_with(b"* OK [HIGHESTMODSEQ"));
-        lines.map(|line| line.to_vec()).collect::<Vec<_>>()
+        let lines = lines.iter().filter(|line| !is_news(line) && !replaces_news(line));
+        // The hint at another session's expunge is news too (RFC 5530 §3), and waits for the end of an outage.
+        let without_hint = |line: &[u8]| match line.strip_prefix(b"OK [EXPUNGEISSUED]") {
+            Some(text) if is_long => [b"OK", text].concat(),
+            _ => line.to_vec(),
+        };
+        lines.map(|line| without_hint(line)).collect::<Vec<_>>()
     };
     let is_same = match action {
         Action::Deliver { .. } => true,
@@ -82,7 +85,7 @@ fn same_answer(
                 // An attempt without an answer had made the change, or its effect could not be reported at once.
                 same_in_essence(&expected.exchange.end(), &faulty.exchange.end())
             } else if command.synced {
-                ends_alike && is_subsequence(&expected_lines, &faulty_lines)
+                ends_alike && is_subsequence(&expected_lines, &faulty_lines, is_long)
             } else {
                 // The command can refer to another state if the client heard news before, also during a failed attempt.
                 again
@@ -102,11 +105,18 @@ fn is_said_once(action: &Action, line: &[u8]) -> bool {
     line.starts_with(b"* OK [CLOSED]") || (!selects && line.starts_with(b"* OK [HIGHESTMODSEQ"))
 }
 
-/// True if the faulty run has all responses of the quiet one in order, with only news between them.
-fn is_subsequence(expected: &[&Vec<u8>], faulty: &[&Vec<u8>]) -> bool {
+/// A lower HIGHESTMODSEQ takes the place of news that must wait (RFC 7162 §3.2).
+fn replaces_news(line: &[u8]) -> bool {
+    line.starts_with(b"* OK [HIGHESTMODSEQ")
+}
+
+/// True if the faulty run has all responses of the quiet one in order, with only news between them. In a long
+/// outage, the session may be unable to read the news.
+fn is_subsequence(expected: &[&Vec<u8>], faulty: &[&Vec<u8>], is_long: bool) -> bool {
     let mut expected = expected.iter().peekable();
     for line in faulty {
-        if expected.next_if_eq(&line).is_none() && !is_news(line) {
+        let may_be_added = is_news(line) || is_long && replaces_news(line);
+        if expected.next_if_eq(&line).is_none() && !may_be_added {
             return false;
         }
     }
