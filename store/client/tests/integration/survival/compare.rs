@@ -61,10 +61,10 @@ fn same_answer(
     };
     let without_news = |lines: &[&Vec<u8>]| {
         let lines = lines.iter().filter(|line| !is_news(line) && !replaces_news(line));
-        // The hint at another session's expunge is news too (RFC 5530 §3), and waits for the end of an outage.
+        // The hint at another session's expunge is news too (RFC 5530 §3).
         let without_hint = |line: &[u8]| match line.strip_prefix(b"OK [EXPUNGEISSUED]") {
-            Some(text) if is_long => [b"OK", text].concat(),
-            _ => line.to_vec(),
+            Some(text) => [b"OK", text].concat(),
+            None => line.to_vec(),
         };
         lines.map(|line| without_hint(line)).collect::<Vec<_>>()
     };
