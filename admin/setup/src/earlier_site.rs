@@ -9,7 +9,10 @@ use std::{
 
 use mailrook_admin_api::{AdminClient, AdminRequest, BackupStatus, DnsRecord, zone_text};
 
-use crate::{Setup, report::SetupReport};
+use crate::{
+    Setup,
+    report::{SetupReport, is_address_record},
+};
 
 /// Longest wait for the server's search, which usually takes less than a second.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -36,7 +39,7 @@ impl Setup<'_> {
                 Ok(Some(BackupStatus { awaits_recovery: true, to, .. })) => {
                     report.earlier_site = Some(to);
                     // The recovery replaces the domain's DKIM keys, and its other records exist.
-                    report.records.retain(|record| ["A", "AAAA"].contains(&&*record.kind));
+                    report.records.retain(is_address_record);
                     return true;
                 }
                 Ok(_) => return true,

@@ -87,6 +87,11 @@ pub fn host_records(host: &Domain, addresses: &[IpAddr]) -> Vec<DnsRecord> {
     addresses.iter().map(record).collect()
 }
 
+/// True for the records that [`host_records`] returns.
+pub fn is_address_record(record: &DnsRecord) -> bool {
+    ["A", "AAAA"].contains(&&*record.kind)
+}
+
 impl SetupReport {
     /// Formats the report as human-readable text.
     pub fn text(&self, config: &Config) -> String {
@@ -209,8 +214,7 @@ impl SetupReport {
         if self.domain.is_none() {
             return String::new();
         }
-        let has_address =
-            (self.records.iter()).any(|record| ["A", "AAAA"].contains(&&*record.kind));
+        let has_address = self.records.iter().any(is_address_record);
         let is_said = |finding: &Finding| match finding.check.as_str() {
             "hostname" => has_address,
             "certificate" => self.self_signed.is_some(),
