@@ -96,10 +96,16 @@ fn referral_is_not_followed(slapd: &Slapd, referred_to: &TcpListener) {
     assert_eq!(referred_to.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
 }
 
+/// Background jobs of a new node write to the directory too, a few times in all: one records that
+/// SCRAM is no longer offered. A sync that writes does so every time.
 fn unchanged_sync_writes_nothing(site: &Site) {
-    let before = RaftWrites::of(&site.node).unwrap().directory;
-    assert_eq!(site.sync()["counts"], json!({}));
-    assert_eq!(RaftWrites::of(&site.node).unwrap().directory, before);
+    let last_index = || RaftWrites::of(&site.node).unwrap().directory;
+    let writes_nothing = |_| {
+        let before = last_index();
+        assert_eq!(site.sync()["counts"], json!({}));
+        last_index() == before
+    };
+    assert!((0..10).any(writes_nothing), "every sync wrote to the directory");
 }
 
 /// The group `team` is a member of `staff`, and the other way round.
