@@ -180,7 +180,7 @@ impl RequestHandler {
                 restored(RestoreReply::Messages(messages))
             }
             RestoreStep::ListKept { after } => {
-                if after.is_none() && self.mailstore.has_feature(Feature::KeptMail).await? {
+                if after.is_none() {
                     complete_purge(&*self.mailstore, account.id).await?;
                 }
                 let messages = self.stored_messages(&account, KEPT_MAILBOX_ID, after).await?;

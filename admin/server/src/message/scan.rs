@@ -14,7 +14,7 @@ use mailrook_mime::decode_header;
 use mailrook_retention::complete_purge;
 use mailrook_store_api::{StoreError, meta::AccountRecord, shard::KEPT_MAILBOX_ID};
 use mailrook_types::{
-    AccountId, Envelope, Feature, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,
+    AccountId, Envelope, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,
 };
 use tokio::time::Instant;
 
@@ -170,7 +170,7 @@ impl<'a> Scan<'a> {
             uid_validity: UidValidity::MIN,
         };
         let mailstore = &*self.handler.mailstore;
-        if after.is_none() && mailstore.has_feature(Feature::KeptMail).await? {
+        if after.is_none() {
             complete_purge(mailstore, record.id).await?;
         }
         let mut next = after.map_or(Some(Uid::MIN), Uid::next);
