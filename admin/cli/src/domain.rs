@@ -224,6 +224,17 @@ fn dns(domain: Domain, context: &Context) -> Result<(), CliError> {
     context.output.print(&records, || {
         zone_text(&records) + "; These records and MTA-STS are explained in docs/start/dns.md.\n"
     });
+    // A remote caller's role may not allow `status`.
+    let status = (!context.is_remote()).then(|| context.send(AdminRequest::status()));
+    if let Some(backup) = status.and_then(|status| status.ok()?.backup)
+        && backup.awaits_recovery
+    {
+        context.output.warn(&format!(
+            "do not publish these records yet: {} holds an earlier site, and restoring it replaces \
+             the DKIM keys. Run `mailrook recover` first",
+            backup.to
+        ));
+    }
     Ok(())
 }
 
