@@ -138,6 +138,11 @@ impl<'a> Survey<'a> {
         self.records().find(|record| record.stage == Stage::Prepared)
     }
 
+    /// True if some node has a decided plan that it has yet to apply.
+    pub fn is_decided(&self) -> bool {
+        self.records().any(|record| record.stage == Stage::Decided)
+    }
+
     pub(crate) fn unnamed_silent(&self) -> BTreeSet<NodeId> {
         let is_unnamed = |id: &NodeId| !self.nodes.contains_key(id) && !self.lost.contains_key(id);
         self.members.keys().copied().filter(is_unnamed).collect()

@@ -8,7 +8,7 @@ use std::{
 use mailrook_admin_api::AdminRequest;
 use mailrook_admin_cli::CliError;
 use mailrook_backup::timeline_of;
-use mailrook_recovery::{RESTART_WINDOW, Stage, Survey};
+use mailrook_recovery::{RESTART_WINDOW, Survey};
 use mailrook_recovery_state::AbandonedHistory;
 
 use super::{
@@ -39,8 +39,7 @@ impl Recover<'_> {
             warn_of_unmerged(&site.target, &site.source, self.context);
         }
         if channel.is_offline() {
-            let is_prepared = survey.records().any(|of| of.stage == Stage::Decided);
-            if self.arguments.start_afresh && !summary.has_plan() && !is_prepared {
+            if self.arguments.start_afresh && !summary.has_plan() && !survey.is_decided() {
                 return Err(refused("nothing was changed: start the server, and run this again"));
             }
             summary.start_command = Some(self.context.start_command(&self.config));

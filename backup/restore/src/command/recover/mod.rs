@@ -124,7 +124,7 @@ impl Recover<'_> {
         let mut summary = Summary::new(self);
         let mut is_decided = false;
         loop {
-            if channel.is_offline() && survey.records().any(|of| of.stage == Stage::Decided) {
+            if channel.is_offline() && survey.is_decided() {
                 summary.say("The recovery is prepared.");
                 break;
             }

@@ -136,6 +136,7 @@ impl<'a> Summary<'a> {
         }
         // `--from` may have selected a site although there are newer ones.
         if let [site] = &backup.sites[..]
+            && backup.repository.as_ref().is_some_and(|from| from.split_site().1.is_some())
             && let Some(others) = other_sites(&site.target)
         {
             self.say(others.trim_end());
