@@ -64,14 +64,20 @@ impl AccountRestore<'_> {
         if report.selected > 0 {
             return Ok(());
         }
-        let (address, time) = (&record.address, self.backup()?.target_time_text());
-        Err(failed(match self.selection.deleted_since {
-            Some(since) => format!(
+        let backup = self.backup()?;
+        let (address, time) = (&record.address, backup.target_time_text());
+        Err(failed(match (self.selection.deleted_since, backup.late_start()) {
+            (_, Some(start)) => format!(
+                "nothing was restored: {time}, {address} had deleted no matching message since \
+                 this backup's start at {}. If you have an older backup, select it with --from",
+                start.rfc3339()
+            ),
+            (Some(since), None) => format!(
                 "nothing was restored: {time}, {address} had deleted no matching message since \
                  {}. Try an earlier --deleted-since",
                 since.rfc3339()
             ),
-            None => format!(
+            (None, None) => format!(
                 "nothing was restored: {address} had no matching message {time}. Try another \
                  --at, or --deleted-since"
             ),

@@ -52,6 +52,8 @@ pub(super) struct RepositorySource {
     reached_ms: Cell<i64>,
     /// Time up to which the backup was complete for every group when it was opened.
     complete_until: Timestamp,
+    /// Start of the backup, if the source could not be rewound as far as requested.
+    late_start: Option<Timestamp>,
 }
 
 /// A group of the snapshot.
@@ -160,6 +162,7 @@ impl RepositorySource {
             until,
             snapshot: None,
             reached_ms: Cell::new(snapshot.time_ms),
+            late_start: None,
         };
         source.start_from(&snapshot);
         source.find_new_groups()?;
@@ -196,6 +199,7 @@ impl RepositorySource {
             snapshot: None,
             reached_ms: self.reached_ms.clone(),
             complete_until: self.complete_until,
+            late_start: None,
         };
         if let Some(snapshot) = snapshot {
             source.start_from(snapshot);
@@ -205,20 +209,17 @@ impl RepositorySource {
 
     /// Returns a source for the same target time, based on a snapshot before `since`, so that the
     /// log contains all later changes.
-    pub(super) fn rewound(
-        &self,
-        since: Timestamp,
-        warn: &dyn Fn(&str),
-    ) -> Result<RepositorySource, RestoreError> {
+    pub(super) fn rewound(&self, since: Timestamp) -> Result<RepositorySource, RestoreError> {
         let snapshots = self.reader.snapshots()?;
         let before = snapshots.iter().rfind(|of| of.recovery_point_ms() <= since.0);
-        if let (None, Some(oldest)) = (before, snapshots.first()) {
-            warn(&format!(
-                "the backup starts at {}: earlier deletions are not included",
-                Timestamp(oldest.recovery_point_ms()).rfc3339()
-            ));
-        }
-        Ok(self.rebased(before.or(snapshots.first())))
+        let oldest = snapshots.first().filter(|_| before.is_none());
+        let late_start = oldest.map(|of| Timestamp(of.recovery_point_ms()));
+        Ok(RepositorySource { late_start, ..self.rebased(before.or(oldest)) })
+    }
+
+    /// Returns the start of the backup, if [`Self::rewound`] was given an earlier time.
+    pub(super) fn late_start(&self) -> Option<Timestamp> {
+        self.late_start
     }
 
     /// Like [`GroupSource::previous_period`].

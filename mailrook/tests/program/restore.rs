@@ -616,6 +616,13 @@ fn empty_restore_suggests_the_deleted_since_option() {
     }
     node.done(&[&restore[..], &["--deleted-since", since]].concat());
     assert_eq!(message_count(node, USER, "Sent"), 1);
+
+    // An earlier time helps only as far back as the backup goes.
+    for (since, advice) in [(since, "Try an earlier"), ("3 days ago", "older backup")] {
+        let options = ["--search", "nowhere", "--deleted-since", since];
+        let said = node.refused(&[&restore[..], &options].concat());
+        assert!(said.contains(advice), "{said}");
+    }
 }
 
 #[test]

@@ -125,9 +125,17 @@ pub fn run_restore(
 impl SourceArguments {
     /// Opens the backup.
     fn open(&self, context: &Context) -> Result<RepositorySource, CliError> {
-        let (target, identity) = (self.target(context)?, self.identity()?);
-        let until = self.target_time(context)?;
-        Ok(RepositorySource::open_beside_server(&target, &identity, until, context)?)
+        self.open_site(&self.target(context)?, context)
+    }
+
+    /// Like [`Self::open`], if the site has been looked up already.
+    fn open_site(
+        &self,
+        site: &BackupTarget,
+        context: &Context,
+    ) -> Result<RepositorySource, CliError> {
+        let (identity, until) = (self.identity()?, self.target_time(context)?);
+        Ok(RepositorySource::open_beside_server(site, &identity, until, context)?)
     }
 
     /// Parses `--at` in the local time zone.

@@ -40,21 +40,22 @@ impl SelectionArguments {
             let until = arguments.target_time(context)?.map_or(now, |at| at.min(now));
             wait_for_archive(arguments, until, context);
         }
-        let mut source = arguments.open(context)?;
+        let site = arguments.target(context)?;
+        let mut source = arguments.open_site(&site, context)?;
         if let Some(since) = deleted_since {
             if arguments.at.is_some() && source.target_time() < since {
                 let text = "--deleted-since must be earlier than --at";
                 return Err(CliError::Usage(text.to_owned()));
             }
-            let warn_of_start = |text: &str| {
-                context.output.warn(text);
-                // A site that was restored has left its earlier backups behind.
-                if let Some(others) = arguments.target(context).ok().as_ref().and_then(other_sites)
-                {
-                    context.output.warn(others.trim_end());
-                }
-            };
-            source = source.rewound(since, &warn_of_start)?;
+            source = source.rewound(since)?;
+        }
+        if let Some(start) = source.late_start().map(Timestamp::rfc3339) {
+            let text = format!("the backup starts at {start}: earlier deletions are not included");
+            context.output.warn(&text);
+            // A site that was restored has left its earlier backups behind.
+            if let Some(others) = other_sites(&site) {
+                context.output.warn(others.trim_end());
+            }
         }
         let words = self.search.as_deref().unwrap_or_default().to_lowercase();
         let selection = Selection {

@@ -473,7 +473,7 @@ fn salvage_does_not_cross_a_rollback() {
     assert!(!source.precedes_rollback().unwrap());
     assert!(source.older().unwrap().is_none());
 
-    let abandoned = source.rewound(Timestamp(end_ms), &|_| {}).unwrap();
+    let abandoned = source.rewound(Timestamp(end_ms)).unwrap();
     let shard = scenario.accounts[0].shard;
     let mut position = abandoned.position(shard).unwrap();
     while let Some(next) = abandoned.skip_damage(shard, position).unwrap() {
