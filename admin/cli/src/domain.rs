@@ -224,18 +224,29 @@ fn dns(domain: Domain, context: &Context) -> Result<(), CliError> {
     context.output.print(&records, || {
         zone_text(&records) + "; These records and MTA-STS are explained in docs/start/dns.md.\n"
     });
-    // A remote caller's role may not allow `status`.
-    let status = (!context.is_remote()).then(|| context.send(AdminRequest::status()));
-    if let Some(backup) = status.and_then(|status| status.ok()?.backup)
-        && backup.awaits_recovery
-    {
-        context.output.warn(&format!(
-            "do not publish these records yet: {} holds an earlier site, and restoring it replaces \
-             the DKIM keys. Run `mailrook recover` first",
-            backup.to
-        ));
+    if let Some(warning) = earlier_site_warning(context) {
+        context.output.warn(&warning);
     }
     Ok(())
+}
+
+/// Advises against publishing DKIM keys that the recovery of an earlier site would replace.
+fn earlier_site_warning(context: &Context) -> Option<String> {
+    // A remote caller's role may not allow the request.
+    if context.is_remote() {
+        return None;
+    }
+    let backup = context.send(AdminRequest::overview()).ok()?.status.backup?;
+    let verb = match (backup.awaits_recovery, backup.searching) {
+        (true, _) => "holds",
+        (false, true) => "has not answered, and may hold",
+        (false, false) => return None,
+    };
+    Some(format!(
+        "do not publish these records yet: {} {verb} an earlier site, whose recovery replaces the \
+         DKIM keys. `mailrook status` shows what to do",
+        backup.to
+    ))
 }
 
 /// Fetches all domains.

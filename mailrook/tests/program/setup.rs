@@ -279,12 +279,19 @@ async fn setup_beside_old_backups_leads_to_their_recovery() {
     let (code, _, said) = run(&["recover", "--start-afresh", "--yes"]);
     assert!(code == 1 && said.contains("start the server"), "{said}");
     let server = new.serve();
-    let advises_against_records = || run(&["domain", "dns", "example.test"]).2.contains("do not");
-    wait_until(TIMEOUT, "the warning of `domain dns`", advises_against_records).unwrap();
+    let await_dns_records = |has_warning: bool| {
+        let shown = wait_until(TIMEOUT, "the output of `domain dns`", || {
+            let (code, printed, said) = run(&["domain", "dns", "example.test"]);
+            let has_keys = code == 0 && printed.contains("_domainkey");
+            (has_keys && said.contains("holds an earlier") == has_warning).then_some(()).ok_or(said)
+        });
+        shown.unwrap();
+    };
+    await_dns_records(true);
     let (code, printed, said) = run(&["recover", "--key", &key, "--yes"]);
     assert!(code == 0 && printed.contains(&format!("{repository}: backed up")), "{printed}{said}");
     assert_eq!(new.messages(), 1);
-    assert!(!advises_against_records());
+    await_dns_records(false);
 
     // Earlier deletions are in the lost site's backups.
     (0..2).for_each(|_| drop(new.admin(&["backup", "create"])));
