@@ -34,8 +34,8 @@ pub(super) fn judge_site(notes: &mut FindingsBuilder, backup: &BackupStatus) -> 
         notes.add(
             Severity::Broken,
             format!("This server is new, and {to} holds an earlier site. All mail and logins are deferred."),
-            "To restore that site, run `mailrook recover --key backup.key`. To begin without it, \
-             run `mailrook recover --start-afresh`.",
+            "To restore that site, run `mailrook recover --key FILE` with its secret key. To begin \
+             without it, run `mailrook recover --start-afresh`.",
         );
     } else if backup.occupied {
         notes.add(
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn another_site_in_the_repository_is_one_problem_with_its_command() {
         for (field, command) in [
-            ("awaits_recovery", "recover --key backup.key"),
+            ("awaits_recovery", "recover --key FILE"),
             ("occupied", "restore domain DOMAIN --by-address"),
             ("cloned", "recover --start-afresh"),
         ] {

@@ -19,11 +19,6 @@ const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Warning for a search that has not ended.
-pub const UNANSWERED: &str = "the backup location has not answered, so nothing is backed up yet. If \
-    it holds the backups of an earlier site, do not publish these DNS records. `mailrook status` \
-    shows the cause";
-
 impl Setup<'_> {
     /// Records in the report whether the server waits for an earlier site to be restored. Returns
     /// false if that is not known yet.
@@ -49,6 +44,15 @@ impl Setup<'_> {
     }
 }
 
+/// Returns the warning for a search that has not ended.
+pub fn unanswered(program: &str) -> String {
+    format!(
+        "the backup location has not answered, so nothing is backed up yet. If it holds the backups \
+         of an earlier site, do not publish these DNS records. While the server runs, `{program} \
+         status` shows the cause"
+    )
+}
+
 /// Tells the administrator to restore the site in `location`, or to give it up. `records` have this
 /// machine's addresses, and `key` is the file with the secret key of new backups.
 pub fn instructions(
@@ -67,7 +71,7 @@ pub fn instructions(
         let records = zone_text(records);
         let _ = write!(
             text,
-            "\nIf you restore the site, only these DNS records may change:\n\n{records}"
+            "\nIf you restore the site, keep its DNS records. Update only these, if they differ:\n\n{records}"
         );
     }
     if let Some(key) = key {

@@ -337,7 +337,7 @@ impl Setup<'_> {
         }
         self.output.print(&report, || report.text(&planned.config));
         if is_backup_unanswered {
-            self.output.warn(earlier_site::UNANSWERED);
+            self.output.warn(&earlier_site::unanswered(&report.program()));
         }
         Ok(())
     }

@@ -229,7 +229,7 @@ impl SetupReport {
         }
     }
 
-    fn program(&self) -> String {
+    pub(crate) fn program(&self) -> String {
         match self.config == Path::new(DEFAULT_PATH) {
             true => "mailrook".to_owned(),
             false => format!("mailrook --config {}", for_shell(&self.config)),

@@ -247,8 +247,8 @@ impl<'a> Summary<'a> {
         match (is_partial, self.needs_key && !self.has_plan()) {
             (true, _) => Some("some mail could not be brought back: see above".to_owned()),
             (_, true) => Some(
-                "the backup has mail that this site lacks: add --key. To go on without that mail, \
-                 see `mailrook status`"
+                "the backup has mail that this site lacks: add --key. `mailrook status` shows \
+                 details, and any alternative"
                     .to_owned(),
             ),
             _ => None,
