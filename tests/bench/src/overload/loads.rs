@@ -171,6 +171,8 @@ struct Drafts {
 impl Load for Drafts {
     fn run(&mut self, site: &Site) -> io::Result<Tally> {
         let (started, mut imap) = (Instant::now(), site.imap(&self.user)?);
+        // Only the peer's accounts lack the mailbox, so Mailrook refuses this.
+        imap.command("CREATE Drafts")?;
         imap.ok("SELECT Drafts")?;
         for number in (0..self.saves).take_while(|_| started.elapsed() < site.timeout) {
             let draft = self.mail.message(number);
