@@ -1,7 +1,7 @@
 //! Heavy loads, and quiet users who must not notice them.
 //!
-//! A [`Load`] runs against a [`Site`], which is Mailrook or the peer. [`watch`] repeats the commands
-//! of a [`quiet_user`], or any other check, for as long as the load runs.
+//! A [`Load`] runs against a [`Site`], which is Mailrook or the peer. [`watch()`] repeats the commands
+//! of a [`quiet_user()`], or any other check, for as long as the load runs.
 
 mod bulk;
 mod large_mail;
