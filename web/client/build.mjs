@@ -265,7 +265,7 @@ function policyOf(name, content) {
 /** Brotli's best quality would take many seconds for pdf.js. */
 const brotliOptions = (name) => (isParser(name) ? { params: { [constants.BROTLI_PARAM_QUALITY]: 6 } } : {});
 
-/** Compresses the files, and lists them with the headers that they need: see `web/assets`. */
+/** Compresses the files, and lists them with the headers that they need: see `web/server/build.rs`. */
 function finish(folder, policy = policyOf) {
   const lines = readdirSync(folder).map((name) => {
     const content = readFileSync(join(folder, name));

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_restored_accounts::{current_account, linked_ids};
+use mailrook_directory::restored::{current_account, linked_ids};
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{AccountDirectory, StoreError, meta::AccountRecord};
 use mailrook_types::{AccountId, Address};

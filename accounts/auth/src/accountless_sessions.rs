@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
 use mailrook_store_api::{AccountDirectory, StoreError, meta::LoginTarget};
 use mailrook_types::AccountId;

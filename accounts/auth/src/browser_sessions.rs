@@ -520,7 +520,7 @@ fn encode(row: &Row) -> Vec<u8> {
         SessionLogin::Password(version) => StoredRow::V1(row.clone().with_login(version)),
         SessionLogin::Provider(_) | SessionLogin::Console(_) => StoredRow::V2(row.clone()),
     };
-    postcard::to_stdvec(&stored).expect("serializing to memory cannot fail")
+    postcard::to_vec(&stored).expect("serializing to memory cannot fail")
 }
 
 fn decode(row: &[u8]) -> Result<Row, DecodeError> {

@@ -427,7 +427,7 @@ async fn old_session_needs_the_password_for_new_credentials() {
 
 #[tokio::test]
 async fn administrator_enrols_a_second_factor_unless_the_site_forbids_it() {
-    use mailrook_policies as policies;
+    use mailrook_shared_state::policies;
     use mailrook_store_api::meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 
     let cluster = cluster().await;

@@ -1,6 +1,6 @@
 //! Directory queries shared by several modules of this crate.
 
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{AccountRecord, meta_query},

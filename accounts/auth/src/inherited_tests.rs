@@ -4,12 +4,12 @@ use std::{net::IpAddr, sync::Arc};
 
 use futures::future::BoxFuture;
 use mailrook_config::LoginConfig;
+use mailrook_directory::restored as restored_accounts;
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionLimits, LoginAttemptFacts,
     LoginNameHash, LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal,
     Stream,
 };
-use mailrook_restored_accounts as restored_accounts;
 use mailrook_sasl::{ChannelBindings, Password};
 use mailrook_store_api::{
     AccountDirectory,
@@ -642,7 +642,7 @@ async fn master_is_refused_while_a_lesser_role_may_know_its_password() {
     let key = PolicyKey::of(PolicyKind::PASSWORD_SETTERS, PolicySubject::Account(master.id));
     for (value, expected) in [(Some(b"{}".to_vec()), Err(Credentials)), (None, Ok(address(ANN)))] {
         let change = PolicyChange { key: key.clone(), version_before: None, value };
-        mailrook_policies::change(directory, vec![change]).await.unwrap().unwrap();
+        mailrook_shared_state::policies::change(directory, vec![change]).await.unwrap().unwrap();
         let message = b"ann@a.test\0u@a.test\0secret";
         let start = LoginDriver::start("PLAIN", Some(message), site.context(Imap));
         assert_eq!(outcome(start.await.1).map(|user| user.account.record.address), expected);

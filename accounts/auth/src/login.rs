@@ -16,7 +16,7 @@ use std::{fmt, net::IpAddr, sync::Arc, time::Instant};
 
 use futures::future::BoxFuture;
 use mailrook_config::LoginConfig;
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_net::{BlockingPool, LoginAttemptFacts, LoginNameHash, LoginThrottle, Stream};
 use mailrook_oauth::{TokenIdentity, TokenVerifier};
 use mailrook_pacing::LogLimiter;

@@ -5,7 +5,7 @@
 //! account re-read afterwards: either the [`RevocationWatcher`](crate::RevocationWatcher) finds the
 //! session, or the change is detected here.
 
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_net::SessionRegistration;
 use mailrook_store_api::AccountDirectory;
 

@@ -116,7 +116,7 @@ pub async fn has_lesser_password(
     let kind = PolicyKind::PASSWORD_SETTERS;
     let selection = PolicySelection::Owned(kind, PolicySubject::Account(account));
     Ok(directory.setting(&kind.version_setting()).await?.is_some()
-        && !mailrook_policies::records(directory, selection).await?.is_empty())
+        && !mailrook_shared_state::policies::records(directory, selection).await?.is_empty())
 }
 
 /// Login of a master whose own credentials have been verified.

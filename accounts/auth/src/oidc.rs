@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_net::{LoginAttemptFacts, client_prefix_of};
 use mailrook_oauth::{
     AuthorizationResponse, FlowSecret, OidcClient, OidcError, OidcIdentity, ProviderSession,

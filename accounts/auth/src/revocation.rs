@@ -19,7 +19,7 @@ use std::{
 };
 
 use futures::{StreamExt, future::BoxFuture, stream};
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,

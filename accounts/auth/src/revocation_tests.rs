@@ -6,13 +6,13 @@ use std::sync::{
 };
 
 use futures::FutureExt;
-use mailrook_domains::domain_controls::DomainSuspension;
+use mailrook_directory::domain_controls::DomainSuspension;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId,
     SessionRegistration, SessionRegistry, ShutdownSignal, Stream,
 };
-use mailrook_policies as policies;
 use mailrook_sasl::ChannelBindings;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{CredentialScope, MetaAnswer, MetaCommand, MetaQuery, MetaReply, REVOCATIONS_KEPT},

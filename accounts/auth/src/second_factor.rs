@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_shared_state::{Codec, Table, table_ids::SECOND_FACTOR_CODES};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError,

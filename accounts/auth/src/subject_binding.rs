@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_config::OauthConfig;
-use mailrook_policies::{self as policies, Policy, Stored};
+use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{

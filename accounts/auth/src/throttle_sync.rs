@@ -185,7 +185,7 @@ fn encode(update: &LoginThrottleUpdate) -> Vec<u8> {
         accounts: accounts.collect(),
         places: places.collect(),
     };
-    postcard::to_stdvec(&row).expect("serializing to memory cannot fail")
+    postcard::to_vec(&row).expect("serializing to memory cannot fail")
 }
 
 /// Decodes a row. A row written by a newer version decodes as empty.

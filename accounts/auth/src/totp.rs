@@ -1,9 +1,9 @@
 //! Time-based one-time codes (TOTP, RFC 6238), as all authenticator apps compute them: SHA-1, 30 seconds, six digits.
 
+use aws_lc_rs::hmac;
 use data_encoding::BASE32_NOPAD;
 use mailrook_store_api::meta::TotpKey;
 use mailrook_types::{Timestamp, percent_encode};
-use ring::hmac;
 
 /// Length of new keys: the hash output length, as RFC 4226 §4 recommends.
 const KEY_LEN: usize = 20;

@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use md5::Digest;
-use ring::{digest, hmac, pbkdf2};
 use zeroize::Zeroizing;
 
 use crate::{des_crypt::des_crypt, md5_crypt::md5_crypt};

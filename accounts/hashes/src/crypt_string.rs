@@ -142,13 +142,12 @@ fn argon2(text: &str) -> Parsed {
         let phc = argon2::PasswordHash::new(text).ok()?;
         // The parser of parameters multiplies the lanes unchecked.
         phc.params.get_decimal("p").filter(|lanes| *lanes <= 255)?;
-        let mut salt = [0; 64];
-        let salt = phc.salt?.decode_b64(&mut salt).ok()?.to_vec();
+        let salt = phc.salt?.to_vec();
         let params = argon2::Params::try_from(&phc).ok()?;
         let is_bounded = params.m_cost() <= MEMORY_KIB_MAX && params.t_cost() <= ARGON2_PASSES_MAX;
         let is_valid = salt.len() >= argon2::MIN_SALT_LEN;
         let algorithm = Algorithm::Argon2 {
-            variant: argon2::Algorithm::try_from(phc.algorithm).ok()?,
+            variant: argon2::Algorithm::try_from(phc.algorithm.as_str()).ok()?,
             // Version 1.0 did not write its number.
             version: argon2::Version::try_from(phc.version.unwrap_or(0x10)).ok()?,
             params,

@@ -14,8 +14,8 @@ mod tests;
 
 use std::time::Duration;
 
+use mailrook_limits::retention::{RetentionPolicy, complete_purge, expiry_clock::ExpiryClock};
 use mailrook_namespaces::NamespaceCache;
-use mailrook_retention::{RetentionPolicy, complete_purge, expiry_clock::ExpiryClock};
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError,
     meta::{AccountRecord, PolicySubject},

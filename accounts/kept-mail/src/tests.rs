@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use mailrook_limits::retention::{Autoexpunge, LegalHold, apply_retention};
 use mailrook_namespaces::{NamespaceLayout, NamespacePolicy};
-use mailrook_policies::{self as policies, Policy};
-use mailrook_retention::{Autoexpunge, LegalHold, apply_retention};
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_sharing::delegation::{Share, grant_key};
 use mailrook_store_api::{
     AppendRequest, DirectoryCalls, PreparedMessage,

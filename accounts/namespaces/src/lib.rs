@@ -16,7 +16,7 @@ mod view;
 use std::collections::HashMap;
 
 use mailrook_meta::{PolicyKind, PolicySubject};
-use mailrook_policies::{Policy, PolicyCache, Stored};
+use mailrook_shared_state::policies::{Policy, PolicyCache, Stored};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};

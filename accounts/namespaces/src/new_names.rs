@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use mailrook_dot_levels::{DOT_LEVEL_TEXT, has_dot_level};
 use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
 use mailrook_types::MailboxName;
+use mailrook_types::dot_levels::{DOT_LEVEL_TEXT, has_dot_level};
 
 use crate::NamespaceLayout;
 

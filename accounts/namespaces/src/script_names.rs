@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mailrook_meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
-use mailrook_policies::{self as policies, Policy, Stored};
+use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -9,11 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_config::{IntrospectionConfig, OauthConfig};
 use mailrook_types::percent_encode;
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 

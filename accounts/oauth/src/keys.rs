@@ -3,12 +3,12 @@
 
 use std::{fmt, ops::RangeInclusive};
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use mailrook_types::JwtAlgorithm;
-use ring::signature::{
+use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
     UnparsedPublicKey,
 };
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use mailrook_types::JwtAlgorithm;
 use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;

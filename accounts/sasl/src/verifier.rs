@@ -17,9 +17,9 @@
 
 use std::{fmt, str::FromStr};
 
-use argon2::{Algorithm, Argon2, Params, Version, password_hash::PasswordHash};
+use argon2::{Algorithm, Argon2, Params, PasswordHash, Version};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq};
@@ -197,8 +197,7 @@ impl Argon2Hash {
             return None;
         }
         let params = Params::try_from(&phc).ok()?;
-        let mut salt = [0; 64];
-        let salt = phc.salt?.decode_b64(&mut salt).ok()?.to_vec();
+        let salt = phc.salt?.to_vec();
         let hash = phc.hash?.as_bytes().try_into().ok()?;
         let bounded = params.m_cost() <= ARGON2_MEMORY_KIB_MAX
             && params.t_cost() <= ARGON2_PASSES_MAX

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, HashSet};
 use mailrook_meta::{
     MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject,
 };
-use mailrook_policies::{self as policies, Policy, Stored};
 use mailrook_shard::{AclEntry, AclGrantee, effective_rights};
+use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{AccountId, Address, Rights};
 use serde::{Deserialize, Serialize};

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
+use mailrook_directory::restored::current_account;
 use mailrook_meta::AccountRecord;
-use mailrook_restored_accounts::current_account;
 use mailrook_shard::{MailboxInfo, MailboxList, limits::TABLE_ENTRY_BYTES_MAX};
 use mailrook_shared_state::{
     Codec, Swap, Table, UPDATE_ATTEMPTS_MAX, table_ids, too_many_conflicts,

@@ -1,6 +1,6 @@
 //! The policy record that ties an account or an alias to its LDAP entry.
 
-use mailrook_policies::{self as policies, Policy};
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySubject},

@@ -18,7 +18,7 @@ mod senders;
 use std::collections::{HashMap, HashSet};
 
 use mailrook_ldap::Snapshot;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{DirectoryEdit, PolicyKey, PolicySubject};
 use mailrook_types::{AccountId, Address};
 

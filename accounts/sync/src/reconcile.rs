@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_auth::store_ldap_login_names;
-use mailrook_draft::{DraftDirectory, read_contents};
 use mailrook_ldap::{EntryId, Snapshot, UserSource};
+use mailrook_store_api::draft::{DraftDirectory, read_contents};
 use mailrook_store_api::{AccountDirectory, SharedTables};
 use mailrook_types::{AccountId, Feature};
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use mailrook_disablement::{DisabledBy, Disablement};
-use mailrook_domains::site_domain::default_aliases;
-use mailrook_policies::{self as policies, Policy, Stored};
+use mailrook_directory::disablement::{DisabledBy, Disablement};
+use mailrook_directory::site_domain::default_aliases;
+use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use mailrook_display_name::DisplayName;
-use mailrook_policies as policies;
+use mailrook_directory::display_name::DisplayName;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables,
     meta::{DirectoryEdit, PolicySubject, meta_query},

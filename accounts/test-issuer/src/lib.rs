@@ -19,6 +19,10 @@ use std::{
     time::Duration,
 };
 
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _},
+};
 use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -34,10 +38,6 @@ use mailrook_config::{
 use mailrook_oauth::{HttpUrl, JwtAlgorithm};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
-use ring::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _},
-};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::JoinHandle};
 
@@ -81,7 +81,7 @@ impl TestSigningKey {
     pub fn es256(id: &str) -> TestSigningKey {
         let (random, kind) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
         let document = EcdsaKeyPair::generate_pkcs8(kind, &random).expect("random bytes");
-        let pair = EcdsaKeyPair::from_pkcs8(kind, document.as_ref(), &random);
+        let pair = EcdsaKeyPair::from_pkcs8(kind, document.as_ref());
         TestSigningKey {
             id: id.to_owned(),
             pair: SigningKeyPair::Es256(pair.expect("what was made can be read")),

@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -13,7 +14,6 @@ use mailrook_config::{
 };
 use mailrook_oauth::{AuthorizationResponse, OidcClientSettings};
 use mailrook_types::percent_decode;
-use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::{TestIssuer, TestSigningKey, subject_of, unix_now};

@@ -419,7 +419,7 @@ async fn tls_is_verified() {
     let other_file = dir.path().join("other.pem");
     std::fs::write(&other_file, other.cert.pem()).unwrap();
 
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

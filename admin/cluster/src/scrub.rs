@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 
 use futures::future::{BoxFuture, FutureExt, join_all};
 use mailrook_admin_api::{DamagedMessage, ReplicaDamage, ScrubStatus};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::{
     ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest, ScrubResponse, Scrubber,
 };
 use mailrook_config::Config;
 use mailrook_control::{PeerService, call_peer};
 use mailrook_mailbox::{ChunkOwner, are_chunks_obsolete, find_chunk_owners};
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::AccountDirectory as _;
 use mailrook_transport::ClusterNetwork;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mailrook_admin_api::{Finding, Severity};
 use mailrook_types::Timestamp;
 use rustls::{
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime},
 };
 use webpki::{EndEntityCert, Error, KeyUsage};
@@ -127,7 +127,7 @@ fn verify(
     above: &[CertificateDer<'_>],
     at: UnixTime,
 ) -> Result<(), Error> {
-    let algorithms = ring::default_provider().signature_verification_algorithms;
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
     let usage = KeyUsage::server_auth();
     certificate.verify_for_usage(algorithms.all, anchors, above, at, usage, None, None).map(drop)
 }

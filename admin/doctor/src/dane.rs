@@ -82,11 +82,11 @@ fn judge(
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::digest::{SHA256, digest};
     use mailrook_dns::{
         resolve::{DnssecStatus, RecordData},
         tlsa::{TlsaMatchingType, TlsaSelector},
     };
-    use ring::digest::{SHA256, digest};
 
     use super::{
         super::{mx, testing::*},

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use mailrook_acme::CertificateManager;
 use mailrook_admin_api::FailedOrderInfo;
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_config::Config;
 use mailrook_doctor::renewed_before;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::CertificateExpiry;
 use mailrook_types::Timestamp;
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use mailrook_admin_api::CertificateInfo;
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::CHECKED_ELSEWHERE;
 use mailrook_doctor::renewed_before;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::CertificateExpiry;
 use mailrook_types::Timestamp;
 use tracing::{error, warn};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use tokio::time::Instant;
 
 /// Number of consecutive crashes that make a crash loop. One may be a power failure.

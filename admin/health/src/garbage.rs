@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use mailrook_admin_api::{Finding, Severity, Subsystem, list_shards};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::{GarbageStatus, ReplicaGarbage};
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_types::{Domain, ShardId, Timestamp};
 
 /// Reports failing garbage collection and overdue erasure, grouped by reason.

@@ -1,7 +1,7 @@
 //! Metrics and problems of background jobs.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_supervisor::{JobProblem, JobStatus};
 use mailrook_types::Domain;
 

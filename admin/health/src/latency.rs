@@ -2,8 +2,8 @@
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_cluster::LocalNode;
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::{NodeHealth, SlowOperation};
-use mailrook_metrics::{MetricKind, MetricsPage};
 
 /// Returns a finding if the node `name` is much slower than its peers, or its storage is slow or
 /// has stalled.

@@ -9,7 +9,7 @@ use mailrook_admin_server::{
     AccountBindings, BoundSetting, account_of_ldap_master, has_lesser_password,
 };
 use mailrook_config::{AgreementScope, Config};
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     meta::{Credential, CredentialScope},
@@ -230,8 +230,8 @@ mod tests {
     use std::path::Path;
 
     use mailrook_account_sync::Link;
-    use mailrook_domains::domain_controls::DomainSuspension;
-    use mailrook_policies as policies;
+    use mailrook_directory::domain_controls::DomainSuspension;
+    use mailrook_shared_state::policies;
     use mailrook_shared_state::{Change, Codec, Table, table_ids::LDAP_LOGIN_NAMES};
     use mailrook_store_api::meta::{
         MetaCommand, MetaReply, NewAccount, PolicyChange, PolicyKey, PolicyKind, PolicySubject,

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{Finding, NodeMemory, Severity, Subsystem};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
+use mailrook_budget::sizing::{LimitSource, MemoryLimit};
 use mailrook_budget::{MemoryUse, PoolUsage, ResourceOwner, UseUsage};
 use mailrook_config::{AutoSize, Config};
-use mailrook_metrics::{MetricKind, MetricsPage};
-use mailrook_sizing::{LimitSource, MemoryLimit};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls as _, meta::meta_query};
 use mailrook_types::{AccountId, Address};
 use parking_lot::Mutex;

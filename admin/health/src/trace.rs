@@ -1,7 +1,7 @@
 //! Metrics and problems of the trace and the audit log.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_trace::{AuditLog, Tracer};
 use mailrook_types::Domain;
 

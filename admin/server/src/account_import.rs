@@ -14,8 +14,8 @@ use mailrook_admin_api::{
     ImportedAccount, ImportedSecret,
 };
 use mailrook_auth::{account_logins, import_hash, import_password, is_scram_in_use};
-use mailrook_disablement::DisabledBy;
-use mailrook_domains::domain_controls::{DomainLimits, domain_limits};
+use mailrook_directory::disablement::DisabledBy;
+use mailrook_directory::domain_controls::{DomainLimits, domain_limits};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{

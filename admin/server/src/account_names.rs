@@ -1,9 +1,9 @@
 //! Display names of accounts, and the aliases under which an account is also known.
 
 use mailrook_admin_api::{AccountInfo, AdminReply, ImportOutcome, ImportResult, ImportedAccount};
-use mailrook_display_name::DisplayName;
-use mailrook_domains::domain_controls::is_suspended;
-use mailrook_policies as policies;
+use mailrook_directory::display_name::DisplayName;
+use mailrook_directory::domain_controls::is_suspended;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{AccountRecord, meta_query},

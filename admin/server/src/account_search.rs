@@ -5,8 +5,8 @@
 //! limited to domains scans only those, so neither a cursor nor the cost reveals other accounts.
 
 use mailrook_admin_api::{AdminReply, AdminRequest};
-use mailrook_display_name::{DISPLAY_NAME_BYTES_MAX, DisplayName, fold};
-use mailrook_quota::QuotaDefaults;
+use mailrook_directory::display_name::{DISPLAY_NAME_BYTES_MAX, DisplayName, fold};
+use mailrook_limits::quota::QuotaDefaults;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{AccountRecord, LIST_MAX, meta_query},

@@ -5,7 +5,7 @@ use mailrook_admin_api::{
     AccountSyncReply, AccountSyncRequest, AdminReply, AdminRequest, FIRST_PASSWORD,
     LifecycleRequest, RESTORE_STAGING_PREFIX, RuleRequest,
 };
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{AccountRecord, MetaCommand, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::Address;
 

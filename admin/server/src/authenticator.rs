@@ -11,7 +11,7 @@ use std::{
 
 use mailrook_admin_api::{RoleGrant, Secret};
 use mailrook_auth::{BrowserLogins, SingleSignOn};
-use mailrook_policies::PolicyCache;
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_store_api::{AccountDirectory, StoreError, meta::PolicySubject};
 use mailrook_types::{AccountId, Timestamp};
 use tokio::time::{Instant, timeout};

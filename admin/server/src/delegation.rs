@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use futures::{FutureExt, StreamExt, stream};
 use mailrook_admin_api::{AdminReply, DelegationReply, DelegationRequest, Grant, GrantPermission};
-use mailrook_policies::{self as policies, Stored};
+use mailrook_shared_state::policies::{self as policies, Stored};
 use mailrook_sharing::{
     SHARING_OWNERS_MAX,
     delegation::{SendAs, Share, address_of, grant_key, has_grant_room, record_acl_group},

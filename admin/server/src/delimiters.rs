@@ -1,11 +1,11 @@
 //! Requests about the site's recipient delimiters.
 
 use mailrook_admin_api::AdminReply;
+use mailrook_directory::subaddress::subaddress_owner_with;
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{MetaCommand, meta_list},
 };
-use mailrook_subaddress::subaddress_owner_with;
 use mailrook_types::{Address, Feature, RecipientDelimiters};
 
 use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};

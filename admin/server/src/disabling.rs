@@ -6,9 +6,9 @@
 
 use mailrook_account_sync::keep_disabled;
 use mailrook_admin_api::{DisablingAuthority, RESTORE_STAGING_PREFIX};
-use mailrook_disablement::{DisabledBy, Disablement};
-use mailrook_domains::domain_controls::is_suspended;
-use mailrook_policies as policies;
+use mailrook_directory::disablement::{DisabledBy, Disablement};
+use mailrook_directory::domain_controls::is_suspended;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{AccountRecord, MetaCommand, MetaRefusal, PolicyChange};
 use mailrook_types::{AccountId, Address, Feature};
 

@@ -9,7 +9,7 @@ use mailrook_admin_api::{
 use mailrook_dns::Resolve;
 use mailrook_doctor::is_key_published;
 use mailrook_mailauth::{DkimAlgorithm, DkimKeyError, DkimKeyState, DomainDkimKeys};
-use mailrook_policies::{self as policies, Stored};
+use mailrook_shared_state::policies::{self as policies, Stored};
 use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{Domain, Timestamp};
 use tracing::info;

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::DkimRotationStep;
 use mailrook_mailauth::{DkimAlgorithm, DkimKeyState, DkimSelectorKey, DomainDkimKeys};
-use mailrook_policies::Policy;
+use mailrook_shared_state::policies::Policy;
 use mailrook_store_api::meta::PolicyKind;
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};

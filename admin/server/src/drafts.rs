@@ -14,7 +14,7 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, DelegationRequest, LifecycleRequest, QuotaRequest, RoleGrant,
     RuleRequest,
 };
-use mailrook_draft::{DraftDirectory, read_contents};
+use mailrook_store_api::draft::{DraftDirectory, read_contents};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{DirectoryContents, MetaCommand},

@@ -12,11 +12,11 @@ use mailrook_admin_api::{
     AdminReply, DomainInfo, DomainLimitsInfo, DomainUsage, HostingReply, HostingRequest,
     SuspensionInfo,
 };
-use mailrook_domains::domain_controls::{
+use mailrook_directory::domain_controls::{
     DomainLimits, DomainSuspension, domain_limits, domain_suspension,
 };
-use mailrook_policies as policies;
-use mailrook_quota::QuotaDefaults;
+use mailrook_limits::quota::QuotaDefaults;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{DomainAliasRefusal, DomainRecord, MetaRefusal, PolicySubject, meta_list},

@@ -7,7 +7,7 @@ use std::{
 
 use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{AdminReply, JournalBacklog, JournalInfo, JournalReply, JournalRequest};
-use mailrook_policies::{self as policies, Policy};
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_smtp_server::{Journal, JournalDestination, is_journal_report};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,

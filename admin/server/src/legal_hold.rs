@@ -9,8 +9,8 @@ use futures::future::try_join_all;
 use mailrook_admin_api::{
     AdminReply, LegalHoldInfo, LegalHoldOutcome, LegalHoldReply, LegalHoldRequest, LegalHoldScope,
 };
-use mailrook_policies as policies;
-use mailrook_retention::{LegalHold, apply_retention};
+use mailrook_limits::retention::{LegalHold, apply_retention};
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::address_of;
 use mailrook_store_api::{
     DirectoryCalls,

@@ -4,8 +4,8 @@
 //! a request's preparations, and tells the site role why.
 
 use mailrook_admin_api::{AdminRequest, AuditEntryInfo, LifecycleRequest, RESTORE_STAGING_PREFIX};
-use mailrook_policies as policies;
-use mailrook_retention::{LegalHold, apply_retention};
+use mailrook_limits::retention::{LegalHold, apply_retention};
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Feature};
 

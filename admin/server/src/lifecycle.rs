@@ -17,11 +17,11 @@ mod subscription_sweep;
 mod unfinished_renames;
 
 use mailrook_admin_api::{AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest};
+use mailrook_directory::subaddress::subaddress_owner;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{DomainRecord, MetaCommand, MetaRefusal},
 };
-use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{Address, Domain, Feature};
 
 #[cfg(test)]

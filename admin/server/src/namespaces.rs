@@ -6,7 +6,7 @@ use mailrook_admin_api::{
 use mailrook_namespaces::{
     NamespaceCache, NamespaceIndex, NamespaceLayout, NamespacePolicy, check_new_parent,
 };
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Feature, MailboxName};
 

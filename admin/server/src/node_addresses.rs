@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use mailrook_auth::BoundSetting;
 use mailrook_config::{Config, RewriteConfig, SmtpClientConfig};
 use mailrook_namespaces::BindingWindow;
-use mailrook_policies::{self as policies, Policy};
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{

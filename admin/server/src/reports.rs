@@ -7,11 +7,11 @@ use futures::future::BoxFuture;
 use mailrook_admin_api::{
     AdminReply, ImportedReport, ReportDescription, ReportMailbox, ReportReply, ReportRequest,
 };
-use mailrook_policies::{self as policies, Policy};
 use mailrook_reports::received::{
     ArchiveOutcome, ReceivedReport, ReportArchive, ReportKind, ReportMailboxReader, ReportedResult,
     read_reports,
 };
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{

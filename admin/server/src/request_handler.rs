@@ -16,9 +16,9 @@ use mailrook_admin_host::{
 };
 use mailrook_auth::hash_password;
 use mailrook_bayes::JunkClassifier;
-use mailrook_display_name::DisplayNameCache;
+use mailrook_directory::display_name::DisplayNameCache;
+use mailrook_limits::quota::finite;
 use mailrook_net::BlockingPool;
-use mailrook_quota::finite;
 use mailrook_sender::DsnGenerator;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{

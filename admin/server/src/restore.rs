@@ -10,13 +10,13 @@ use mailrook_admin_api::{
     AdminReply, ForwardingInfo, QUOTA_UNLIMITED, RestoreBatch, RestoreReply, RestoreStep,
     RestoredPassword, RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
 };
-use mailrook_call_context::with_busy_wait_limit;
+use mailrook_directory::restored::origin_setting;
+use mailrook_limits::retention::complete_purge;
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
 use mailrook_recovery_state::AbandonedHistory;
-use mailrook_restored_accounts::origin_setting;
-use mailrook_retention::complete_purge;
 use mailrook_sharing::MailboxRecreation;
 use mailrook_sieve_store::Forwarding;
+use mailrook_store_api::call_context::with_busy_wait_limit;
 use mailrook_store_api::{
     DirectoryCalls, MailstoreCalls, PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
     meta::{

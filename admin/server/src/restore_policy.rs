@@ -1,8 +1,8 @@
 //! Restores policy records from a backup: rules, grants, limits and the like.
 
 use mailrook_admin_api::{PolicyState, RestoredPolicy, RestoredSubject};
-use mailrook_policies as policies;
-use mailrook_retention::apply_retention;
+use mailrook_limits::retention::apply_retention;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{
     PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject,
 };

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee, restore_origin};
-use mailrook_restored_accounts as restored_accounts;
+use mailrook_directory::restored as restored_accounts;
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
     meta::{AccountRecord, MetaCommand, RecipientResolution},

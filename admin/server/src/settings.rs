@@ -12,10 +12,10 @@ use mailrook_admin_api::{
     NodeSettingsResult, Secret, SettingChange, SettingOverrideInfo, SettingsExport,
     SettingsOutcome, SettingsRequest,
 };
+use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
 use mailrook_config::{Environment, LdapConfig, SiteSettingChange, SiteSettings};
 use mailrook_ldap::LdapClient;
-use mailrook_site_settings::StoredSettings;
 use tokio::time::timeout;
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};

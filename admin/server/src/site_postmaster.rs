@@ -1,7 +1,7 @@
 //! Choice of the site's postmaster, and its check in `mailrook doctor`.
 
 use mailrook_admin_api::{AdminRequest, AdministratorReply, Finding, LifecycleRequest, Severity};
-use mailrook_domains::site_domain::{SiteDomain, SiteDomainOrigin, default_aliases};
+use mailrook_directory::site_domain::{SiteDomain, SiteDomainOrigin, default_aliases};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{RecipientResolution, SETTING_POSTMASTER_CURSOR, meta_command, meta_list},

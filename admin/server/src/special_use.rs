@@ -1,6 +1,6 @@
 //! Request that changes the special use of a mailbox (RFC 6154).
 
-use mailrook_special_use::SpecialUseChange;
+use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_store_api::{
     MailstoreCalls,
     shard::{CommandRefusal, MailboxRef, account_operation},

@@ -3,7 +3,7 @@
 use mailrook_admin_api::{AdminReply, AdminRequest, Finding, Severity, SsoBindingInfo};
 use mailrook_auth::{SubjectBinding, revoke_sessions};
 use mailrook_oauth::SUBJECT_BYTES_MAX;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_types::{AccountId, Address, Feature};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};

@@ -8,9 +8,9 @@ use mailrook_admin_api::{
     TraceEventInfo, TraceReply, TraceRequest, TraceResult, TraceRetention, TraceStepInfo,
 };
 use mailrook_auth::account_logins;
-use mailrook_former_addresses::FormerIndex;
-use mailrook_policies as policies;
-use mailrook_subaddress::{subaddress_owner, subaddress_owners};
+use mailrook_directory::former_addresses::FormerIndex;
+use mailrook_directory::subaddress::{subaddress_owner, subaddress_owners};
+use mailrook_shared_state::policies;
 use mailrook_trace::{
     Actor, AuditEntry, AuditOutcome, RETENTION_DAYS_MAX, RecipientOutcome, SubaddressOwners,
     TraceEvent, TraceQuery, TraceSettings, read_audit, search_visible,

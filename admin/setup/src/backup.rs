@@ -9,7 +9,7 @@ use std::{
 use clap::Args;
 use mailrook_admin_cli::{CliError, backup_public_key};
 use mailrook_config::{BackupConfig, Config};
-use mailrook_privileges::make_open_folder;
+use mailrook_net::privileges::make_open_folder;
 
 use crate::{
     PlannedConfiguration, Setup,

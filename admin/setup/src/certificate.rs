@@ -10,11 +10,11 @@ use std::{
 };
 
 use mailrook_config::Config;
+use mailrook_net::privileges::{UnixIdentity, make_open_folder, write_secret};
 use mailrook_net::{CertificateFiles, Certificates, SELF_MADE_ISSUER};
-use mailrook_privileges::{UnixIdentity, make_open_folder, write_secret};
 use mailrook_types::Domain;
 use rustls::{
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
 };
 use sha2::{Digest, Sha256};
@@ -137,7 +137,7 @@ pub fn is_made_up(folder: &Path) -> bool {
         return false;
     };
     let mut parts = anchor.subject.windows(AUTHORITY.len());
-    let algorithms = ring::default_provider().signature_verification_algorithms;
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
     let verify = |at| {
         let (anchors, usage) = ([anchor.clone()], KeyUsage::server_auth());
         leaf.verify_for_usage(algorithms.all, &anchors, &[], at, usage, None, None).map(drop)

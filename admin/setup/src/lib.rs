@@ -64,8 +64,8 @@ use mailrook_dns::{
     dns_list::masked_zone,
     resolve::{LookupError, QueryType, open_resolver},
 };
+use mailrook_net::privileges::UnixIdentity;
 use mailrook_net::{Certificates, is_public_address};
-use mailrook_privileges::UnixIdentity;
 use mailrook_transport::JoinToken;
 use mailrook_types::{Address, Domain};
 use plan::{FileChange, Membership, SetupGoal, SetupRefusal, SetupStep};
@@ -445,7 +445,7 @@ impl Setup<'_> {
         } else if data_dir.is_some_and(|dir| dir != config.data_dir) {
             Some("--data-dir")
         } else {
-            differing_option(self.arguments, config, mailrook_privileges::is_root())
+            differing_option(self.arguments, config, mailrook_net::privileges::is_root())
         })
     }
 
@@ -645,13 +645,13 @@ impl Setup<'_> {
         let data_dir = self.data_dir_argument()?;
         let settings = ConfigurationSettings {
             host_name,
-            user: mailrook_privileges::is_root()
+            user: mailrook_net::privileges::is_root()
                 .then(|| arguments.user.as_deref().unwrap_or(machine::USER)),
             data_dir: data_dir.as_deref().filter(|dir| *dir != Path::new(DEFAULT_DATA_DIR)),
             spool: configuration::spool(
                 &self.path,
                 data_dir.as_deref(),
-                mailrook_privileges::is_root(),
+                mailrook_net::privileges::is_root(),
             ),
             certificate: certificate.files(&self.path),
             listen: &arguments.listen,

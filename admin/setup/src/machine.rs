@@ -12,7 +12,7 @@ pub use mailrook_admin_cli::systemd::{UNIT, USER};
 use mailrook_cluster::Node;
 use mailrook_config::Config;
 use mailrook_control::NodeCredentialFiles;
-use mailrook_privileges::{self as privileges, UnixIdentity};
+use mailrook_net::privileges::{self as privileges, UnixIdentity};
 use mailrook_types::Domain;
 use rustix::fs::{Access, access, statvfs};
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use mailrook_admin_cli::{CliError, backup_public_key};
-use mailrook_privileges::{
+use mailrook_net::privileges::{
     self as privileges, UnixIdentity, make_data_dir, make_open_folder, write_secret,
 };
 use mailrook_transport::JoinToken;

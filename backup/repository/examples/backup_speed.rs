@@ -124,5 +124,10 @@ fn message(number: usize, maildir: &Path) -> Message {
     fs::write(maildir.join(name(number)), &text).unwrap();
     let mut detail = vec![0; 600];
     random.fill(&mut detail);
-    Message { key, index: key.repeat(5), detail, body: lz4_flex::compress_prepend_size(&text) }
+    Message {
+        key,
+        index: key.repeat(5),
+        detail,
+        body: lz4_flex::block::compress_prepend_size(&text),
+    }
 }

@@ -151,7 +151,7 @@ pub(crate) fn visit_run(mut run: &[u8], visit: &mut RecordVisitor<'_>) -> Option
 
 /// Tries to compress `content`. Returns the prefix byte, and the compressed data if it is shorter.
 pub(crate) fn compress(content: &[u8]) -> (u8, Option<Vec<u8>>) {
-    let compressed = lz4_flex::compress_prepend_size(content);
+    let compressed = lz4_flex::block::compress_prepend_size(content);
     if compressed.len() < content.len() { (LZ4, Some(compressed)) } else { (PLAIN, None) }
 }
 
@@ -166,7 +166,7 @@ pub(crate) fn decompress(stored: &[u8]) -> Option<Vec<u8>> {
             if len > RECORD_BYTES_MAX || len / 255 > content.len() {
                 return None;
             }
-            lz4_flex::decompress_size_prepended(content).ok()
+            lz4_flex::block::decompress_size_prepended(content).ok()
         }
         _ => None,
     }

@@ -4,7 +4,7 @@ use std::{sync::Arc, thread};
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender};
-use mailrook_sizing::MemoryShare;
+use mailrook_budget::sizing::MemoryShare;
 
 use crate::{
     BackupError,

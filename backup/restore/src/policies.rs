@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use mailrook_admin_api::{
     PolicyState, RestoredPolicy, RestoredSetting, RestoredSubject, Secret, restore_calls,
 };
-use mailrook_former_addresses::FormerAddress;
+use mailrook_directory::former_addresses::FormerAddress;
 use mailrook_store_api::meta::{
     FormerOwner, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list,
     meta_query,

@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 
 use mailrook_cluster::GroupImport;
-use mailrook_quota::finite;
+use mailrook_limits::quota::finite;
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{

@@ -8,7 +8,7 @@ use mailrook_admin_api::{
     AdminRequest, MailboxShare, PolicyState, RestoredPolicy, RestoredSetting, RestoredSubject,
     Secret, ShareGrantee, restore_calls,
 };
-use mailrook_policies::Stored;
+use mailrook_shared_state::policies::Stored;
 use mailrook_sharing::delegation::{AccountShares, Share};
 use mailrook_store_api::{
     meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},

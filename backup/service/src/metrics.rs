@@ -1,7 +1,7 @@
 //! Metrics of backups.
 
 use mailrook_admin_api::BackupStatus;
-use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 
 use crate::pacer;
 

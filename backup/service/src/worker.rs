@@ -11,9 +11,9 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_backup::{ArchivedEntry, BackupWriter, timeline_of};
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
 use mailrook_cold::ColdReader;
-use mailrook_sizing::MemoryShare;
 use mailrook_supervisor::supervise_blocking;
 use mailrook_types::{ShardId, Timestamp};
 use parking_lot::Mutex;

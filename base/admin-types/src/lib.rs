@@ -1,7 +1,8 @@
-//! Types that services report to administrators: findings, sessions, probes and sync reports.
+//! Types that services report to administrators: findings, sessions, probes, sync reports and
+//! [`metrics`].
 //!
-//! They appear in the admin API's JSON and OpenAPI document, so their doc comments are written for
-//! users of the API. Fields are only ever added.
+//! All but the metrics appear in the admin API's JSON and OpenAPI document, so their doc comments
+//! are written for users of the API. Fields are only ever added.
 //!
 //! *Architecture Invariant:* this crate knows no admin operation, so a change to the admin API does
 //! not rebuild the services.
@@ -13,6 +14,7 @@
 mod account_sync;
 mod backend;
 mod finding;
+pub mod metrics;
 mod session;
 
 pub use account_sync::{

@@ -1,4 +1,4 @@
-//! A node's memory pool for messages in flight.
+//! A node's memory: the [`sizing`] of its caches and buffers, and its pool for messages in flight.
 //!
 //! The pool has two partitions:
 //!
@@ -15,6 +15,7 @@
 mod ledger;
 mod partitions;
 mod pool;
+pub mod sizing;
 mod stall_clock;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! Tables `[imap]` and `[pop3]`.
 
-use mailrook_sizing::MemoryShare;
+use mailrook_budget::sizing::MemoryShare;
 use serde::Serialize;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Table `[memory]`, and the comparison of the budget with what the other settings need.
 
-use mailrook_sizing::{MemoryLimit, MemoryShare, spam_model_excess};
+use mailrook_budget::sizing::{MemoryLimit, MemoryShare, spam_model_excess};
 use mailrook_types::{NodeRole, message_memory::pool_memory_min};
 use serde::Serialize;
 
@@ -173,7 +173,7 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_sizing::LimitSource;
+    use mailrook_budget::sizing::LimitSource;
 
     use super::*;
     use crate::testing::{assert_shown_whole, parse};

@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
 };
 
-use mailrook_sizing::MemoryShare;
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_types::{Domain, SHARDS_MAX};
 use serde::Serialize;
 

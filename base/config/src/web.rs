@@ -1,7 +1,7 @@
 //! Table `[web]`: mail client autoconfiguration, MTA-STS policies and the directory lookup, served
 //! over HTTPS.
 
-use mailrook_sizing::MemoryShare;
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_types::Domain;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! TLSA records (RFC 6698 §2): usability for SMTP, and certificate matching.
 
-use ring::digest;
+use aws_lc_rs::digest;
 use rustls::pki_types::CertificateDer;
 use webpki::{anchor_from_trusted_cert, spki_for_anchor};
 

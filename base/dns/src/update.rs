@@ -52,7 +52,7 @@ pub async fn update_txt(
     let (Some(owner), Some(apex)) = (to_hickory_name(name), to_hickory_name(&zone)) else {
         return Err("invalid name".to_owned());
     };
-    let data = RData::TXT(TXT::new(vec![text.to_owned()]));
+    let data = RData::TXT(TXT::try_from(text.to_owned()).map_err(|error| error.to_string())?);
     let records = RecordSet::from(Record::from_rdata(owner, TTL, data));
     let mut message = match change {
         TxtChange::Add => update_message::append(records, apex, false, false),

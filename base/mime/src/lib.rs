@@ -5,9 +5,9 @@
 //! item from the raw bytes: a section ([`find_part`], [`select_header_fields`]), a decoded part
 //! ([`TransferDecoder`]), or the searchable text ([`read_headers`], [`read_bodies`]).
 //!
-//! This crate has its own parser because mail-parser decodes and normalises while parsing. IMAP
-//! needs undecoded envelope strings and byte-exact ranges, and every limit ([`mod@limits`]) must be
-//! enforced during the parse. Parsing never fails: even a thoroughly malformed message gets a
+//! This crate has its own parser because mail-parser gives names and parameters only decoded, and
+//! splits malformed multiparts differently from Dovecot. Every limit ([`mod@limits`]) is enforced
+//! during the parse. Parsing never fails: even a thoroughly malformed message gets a
 //! structure, by the rules documented in each module.
 //!
 //! All functions run in time linear in the message size and return bounded results. Results are

@@ -87,7 +87,7 @@ fn shrink_to_fit(envelope: &mut Envelope, structure: &mut BodyPart) {
 
 fn stored_size(envelope: &Envelope, structure: &BodyPart) -> usize {
     // Serialising plain data cannot fail; treat a failure as too large.
-    postcard::experimental::serialized_size(&(envelope, structure)).unwrap_or(usize::MAX)
+    postcard::serialized_size(&(envelope, structure)).unwrap_or(usize::MAX)
 }
 
 impl SizeLimits {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use rustls::{
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -385,7 +385,8 @@ fn read_entry(
         }
         error => TlsCertificateError::Unusable { name: chain_name.clone(), error },
     };
-    let key = CertifiedKey::from_der(chain, key, &ring::default_provider()).map_err(unusable)?;
+    let key =
+        CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map_err(unusable)?;
     Ok(Entry {
         name: chain_name,
         dns_names: dns_names(&leaf),

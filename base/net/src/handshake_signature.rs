@@ -62,7 +62,7 @@ mod tests {
 
     use rustls::{
         ServerConfig, SupportedProtocolVersion,
-        crypto::ring,
+        crypto::aws_lc_rs,
         pki_types::{PrivateKeyDer, ServerName, pem::PemObject},
         sign::{CertifiedKey, SingleCertAndKey},
     };
@@ -80,8 +80,8 @@ mod tests {
     ) -> Result<(), String> {
         let chain = vec![CertificateDer::from_pem_slice(VERSION_1).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(key).unwrap();
-        let key = CertifiedKey::new(chain, ring::sign::any_supported_type(&key).unwrap());
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let key = CertifiedKey::new(chain, aws_lc_rs::sign::any_supported_type(&key).unwrap());
+        let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_protocol_versions(&[version])
             .unwrap()
             .with_no_client_auth()

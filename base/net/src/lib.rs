@@ -11,6 +11,8 @@
 //! serve(listener, settings, shutdown, move |connection: ClientConnection| session(connection, store.clone())).await;
 //! ```
 //!
+//! Once its ports are bound, the process drops its [`privileges`].
+//!
 //! For STARTTLS, a session calls [`Stream::start_tls`]. An idle session calls
 //! [`Stream::wait_readable`] and holds no buffer while it waits.
 //!
@@ -28,6 +30,7 @@ mod limits;
 mod listener;
 mod network;
 mod not_ready;
+pub mod privileges;
 pub mod proxy_protocol;
 mod registry;
 mod reverse_proxy;

@@ -8,7 +8,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring},
+    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs},
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
@@ -57,7 +57,7 @@ impl Trust {
     }
 
     fn new(roots: Option<Arc<RootCertStore>>, pinned: Vec<CertificateDer<'static>>) -> Trust {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier =
             Verifier { roots, pinned, algorithms: provider.signature_verification_algorithms };
         let config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))

@@ -17,7 +17,7 @@ use mailrook_pacing::LogLimiter;
 use parking_lot::RwLock;
 use rustls::{
     ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::CertificateDer,
     server::{Acceptor, NoServerSessionStorage, ResolvesServerCert},
 };
@@ -330,14 +330,15 @@ impl CertificateSnapshot {
         let certificates = Arc::new(certificates);
         let resolver: Arc<dyn ResolvesServerCert> = certificates.clone();
         // RFC 8314 §4.1, RFC 8996: TLS 1.2 and 1.3, all versions that rustls has.
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| TlsCertificateError::Unusable {
-                name: "TLS versions".to_owned(),
-                error,
-            })?
-            .with_no_client_auth()
-            .with_cert_resolver(resolver);
+        let mut config =
+            ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+                .with_safe_default_protocol_versions()
+                .map_err(|error| TlsCertificateError::Unusable {
+                    name: "TLS versions".to_owned(),
+                    error,
+                })?
+                .with_no_client_auth()
+                .with_cert_resolver(resolver);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         let config_of = |certificate_hash| {
             let mut config = config.clone();

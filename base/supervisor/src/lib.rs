@@ -4,6 +4,8 @@
 //! that owns a task wraps the task's body in [`supervise`]. Both record failures in one table per
 //! process, like the log, and [`job_statuses`] reads it.
 //!
+//! A [`lease`] lets one node at a time do a job.
+//!
 //! A restarted job finds whatever the panic left behind. It should build its working state anew in
 //! each run, and release flags and registrations in `Drop`.
 //!
@@ -11,6 +13,7 @@
 //! which node leads.
 
 mod cpu_time;
+pub mod lease;
 mod restart;
 mod schedule;
 mod shutdown;

@@ -347,9 +347,9 @@ fn wire_data(data: &RecordData) -> RData {
         RecordData::A(ip) => RData::A(A(*ip)),
         RecordData::Aaaa(ip) => RData::AAAA(AAAA(*ip)),
         RecordData::Mx(mx) => RData::MX(MX::new(mx.preference, wire_name(&mx.exchange))),
-        RecordData::Txt(text) => {
-            RData::TXT(TXT::from_bytes(text.chunks(STRING_BYTES_MAX).collect()))
-        }
+        RecordData::Txt(text) => RData::TXT(
+            TXT::try_new(text.chunks(STRING_BYTES_MAX)).expect("strings are short enough"),
+        ),
         RecordData::Ptr(name) => RData::PTR(PTR(wire_name(name))),
         RecordData::Cname(name) => RData::CNAME(CNAME(wire_name(name))),
         RecordData::Srv(srv) => RData::SRV(SRV::new(0, 0, srv.port, wire_name(&srv.target))),

@@ -6,14 +6,14 @@
 use thiserror::Error;
 
 /// Highest feature level that this version supports. New features get this level.
-pub const LEVEL_HIGHEST: u32 = 16;
+pub const LEVEL_HIGHEST: u32 = 17;
 
 /// Highest feature level that has been released. Levels up to this one never gain a feature, and
 /// lose one only when nothing checks it any more. Peers that do not support it are refused.
-pub const LEVEL_FROZEN: u32 = 15;
+pub const LEVEL_FROZEN: u32 = 16;
 
 /// Release whose highest level is [`LEVEL_FROZEN`]: the oldest that can run beside this version.
-pub const PREVIOUS_RELEASE: &str = "0.4.0";
+pub const PREVIOUS_RELEASE: &str = "0.5.0";
 
 macro_rules! features {
     ($($variant:ident = $level:literal, $description:literal;)*) => {
@@ -161,6 +161,8 @@ features! {
     SharedTermChecks = 16, "confirming the terms of several shards in one request";
     NoOpChecks = 16, "answering a follower's write without a log entry";
     ColdTier = 16, "the cold tier";
+
+    CommonDefaults = 17, "keeping deleted mail, rebalancing and adding shards by default";
 }
 
 impl Feature {
@@ -215,6 +217,9 @@ mod tests {
         15: Rollbacks LostBodies ContentDigests JobEdits RecipientDelimiters
             LmtpSockets PostmasterAliases EmptyAliases AccountReplacement Readback DetailSummaries
             FollowerQueries BodyRanges JoinTokenRevocation WordLookups ScheduledMailbox
+        16: AddressSettings QueuedJunk PasswordSetters SiteSettings PlacementByBytes AutoShards
+            DeliveryLookup QuotaChanges QuotaAllowances KeptMail Standby TrashHabits TableBatchReads
+            SharedTermChecks NoOpChecks ColdTier
     ";
 
     #[test]

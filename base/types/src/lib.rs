@@ -10,6 +10,7 @@ mod address_pattern;
 mod call;
 mod date;
 mod delimiters;
+pub mod dot_levels;
 pub mod feature;
 mod flags;
 mod ids;

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
+use mailrook_budget::sizing::{MemoryShare, PERSONAL_MODELS_BYTES_MIN};
 use mailrook_cache::Cache;
 use mailrook_filter_tokens::MessageTokens;
-use mailrook_sizing::{MemoryShare, PERSONAL_MODELS_BYTES_MIN};
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 use tokio::time::Instant;

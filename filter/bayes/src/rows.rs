@@ -250,7 +250,7 @@ pub(crate) fn expiry(retention: Duration) -> Option<Timestamp> {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain data always serialises")
+    postcard::to_vec(value).expect("plain data always serialises")
 }
 
 /// Decodes a value of the table. Unlike [`Codec::POSTCARD`], ignores trailing bytes.

@@ -122,7 +122,7 @@ pub(crate) async fn find_messages(
 fn envelope_digest(detail: &[u8]) -> Option<BlobHash> {
     let envelope = ParsedMessageDetail::decode(detail).ok()?.envelope;
     let fields = (envelope.message_id?, envelope.date, envelope.subject, envelope.from);
-    let encoded = postcard::to_stdvec(&fields).ok()?;
+    let encoded = postcard::to_vec(&fields).ok()?;
     Some(BlobHash(*blake3::hash(&encoded).as_bytes()))
 }
 

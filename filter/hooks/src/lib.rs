@@ -1,4 +1,6 @@
-//! Hooks: external mail filters that speak the milter protocol (Sendmail, Postfix) or rspamd's HTTP protocol.
+//! Filters in an SMTP session. [`smtp_filter`] is the interface between the server and its filter.
+//!
+//! Hooks are external mail filters that speak the milter protocol (Sendmail, Postfix) or rspamd's HTTP protocol.
 //!
 //! [`Hooks`] holds them in their order. A [`HookSession`] passes one SMTP connection through all of them: `MAIL`, each
 //! `RCPT` and the whole message. It returns a rejection or a [`CombinedVerdict`]. Each hook sees the message as the
@@ -15,8 +17,8 @@
 //! connection and HELO events then. All replies are bounded in number, size and time.
 //! [`mailrook_config::HookFailureConfig`] determines what happens to mail when a hook fails.
 //!
-//! *Architecture Invariant:* this crate knows no SMTP session type and no store. It does not deliver,
-//! and does not know where mail goes.
+//! *Architecture Invariant:* this crate knows neither the SMTP server nor the built-in filter. It does
+//! not deliver, and does not know where mail goes.
 
 mod address;
 mod circuit_breaker;
@@ -29,6 +31,7 @@ mod participant;
 mod reply;
 mod rspamd;
 mod setup_error;
+pub mod smtp_filter;
 mod verdict;
 
 #[cfg(test)]

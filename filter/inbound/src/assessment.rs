@@ -1,6 +1,6 @@
 //! State of a message during filtering.
 
-use mailrook_filter_api::{DeliveryInstructions, MessageVerdict, ReceivedMessage};
+use mailrook_hooks::smtp_filter::{DeliveryInstructions, MessageVerdict, ReceivedMessage};
 use mailrook_types::AccountId;
 
 use crate::{ReputationSubject, personal::PersonalFindings, spam_report::SpamReport};

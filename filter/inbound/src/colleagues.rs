@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_display_name::{self as display_name, NamesVersion};
+use mailrook_directory::display_name::{self as display_name, NamesVersion};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_list};
 use mailrook_types::Domain;
 use parking_lot::Mutex;

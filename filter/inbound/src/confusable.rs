@@ -1,6 +1,6 @@
 //! Folding of characters that readers confuse: a small subset of UTS #39 §4.
 
-use mailrook_display_name::fold;
+use mailrook_directory::display_name::fold;
 use mailrook_mime::is_invisible;
 
 /// Cyrillic and Greek letters, in the order of their counterparts in [`LATIN`].

@@ -1,6 +1,6 @@
 //! Effect of the site's allow rules on the spam verdict.
 
-use mailrook_filter_api::{MessageVerdict, SpamExemption};
+use mailrook_hooks::smtp_filter::{MessageVerdict, SpamExemption};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 
 use crate::assessment::MessageAssessment;

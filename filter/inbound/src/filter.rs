@@ -5,8 +5,10 @@ use std::sync::Arc;
 use mailrook_bayes::JunkClassifier;
 use mailrook_config::SpamFilterConfig;
 use mailrook_dns::{DnsName, DnsNameError, Resolve};
-use mailrook_filter_api::{self as mail_filter, ClientFiltering, SmtpConnectionInfo, SmtpFilter};
 use mailrook_hooks::Hooks;
+use mailrook_hooks::smtp_filter::{
+    self as mail_filter, ClientFiltering, SmtpConnectionInfo, SmtpFilter,
+};
 use mailrook_mailauth::MessageAuthenticator;
 use mailrook_net::BlockingPool;
 use mailrook_reports::DmarcResultCollector;

@@ -1,6 +1,6 @@
 //! Adapter for external filters (`mailrook_hooks`).
 
-use mailrook_filter_api::{self as mail_filter, FilterResult, RecipientInfo};
+use mailrook_hooks::smtp_filter::{self as mail_filter, FilterResult, RecipientInfo};
 use mailrook_hooks::{
     self as hooks, HookClientInfo, HookNote, HookSession, HookTlsInfo, MailFrom, RcptTo,
 };

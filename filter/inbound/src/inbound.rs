@@ -6,7 +6,9 @@ use bytes::Bytes;
 use futures::future::join_all;
 use mailrook_config::GreylistScopeConfig;
 use mailrook_dns::{dns_list::ReverseDnsStatus, resolve::LookupError};
-use mailrook_filter_api::{FilterResult, MessageVerdict, ReceivedMessage, SenderAuthentication};
+use mailrook_hooks::smtp_filter::{
+    FilterResult, MessageVerdict, ReceivedMessage, SenderAuthentication,
+};
 use mailrook_mailauth::{AuthenticationResults, SpfIdentity, SpfOutcome, SpfResult, remove_fields};
 use mailrook_mime::{HeaderField, parse_header_fields};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};

@@ -1,7 +1,7 @@
 //! Spam filter for inbound mail. Decides whether to reject a message or which mailbox to deliver it
 //! to, and explains the decision.
 //!
-//! [`SpamFilter`] implements the SMTP server's [`SmtpFilter`](mailrook_filter_api::SmtpFilter). It
+//! [`SpamFilter`] implements the SMTP server's [`SmtpFilter`](mailrook_hooks::smtp_filter::SmtpFilter). It
 //! collects evidence about a client and its message, concurrently where possible, and passes it to
 //! the rules in `rule`, each of which returns a score without doing I/O. The total score determines
 //! the verdict, and a header field lists the rules that matched.

@@ -1,8 +1,8 @@
 //! Counters of the spam filter, for export.
 
-pub(crate) use mailrook_filter_api::count;
+pub(crate) use mailrook_hooks::smtp_filter::count;
 
-mailrook_filter_api::counters! {
+mailrook_hooks::counters! {
     /// Counters of the spam filter since the start of the process. They never decrease.
     pub struct SpamFilterMetrics {
         /// Messages accepted as ham for at least one recipient.

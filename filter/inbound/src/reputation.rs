@@ -17,9 +17,9 @@ use std::{
 };
 
 use futures::future::{join_all, try_join_all};
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_shared_state::{Change, Codec, Edit, Table, table_ids::REPUTATION};
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_supervisor::catch_panic;
 use mailrook_types::Timestamp;

@@ -4,11 +4,11 @@ use std::{net::IpAddr, sync::Arc};
 
 use futures::future::{BoxFuture, ready};
 use mailrook_config::EarlyTalkerConfig;
-use mailrook_filter_api::{
+use mailrook_hooks as hooks;
+use mailrook_hooks::smtp_filter::{
     self as mail_filter, ClientFiltering, EarlyTalk, FilterResult, HelloInfo, MessageVerdict,
     ReceivedMessage, RecipientInfo, SenderAuthentication, SmtpConnectionInfo,
 };
-use mailrook_hooks as hooks;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;
 use tracing::info;

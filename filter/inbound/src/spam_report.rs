@@ -5,7 +5,7 @@ use std::{
     fmt::{self, Write},
 };
 
-use mailrook_filter_api::STATUS_FIELD;
+use mailrook_hooks::smtp_filter::STATUS_FIELD;
 
 use crate::SpamScore;
 

@@ -1,6 +1,8 @@
 //! Mail from a client whose own spam verdict counts, such as a gateway.
 
-use mailrook_filter_api::{ClientFiltering, ReceivedMessage, SenderAuthentication, SpamExemption};
+use mailrook_hooks::smtp_filter::{
+    ClientFiltering, ReceivedMessage, SenderAuthentication, SpamExemption,
+};
 use mailrook_mailauth::{SpfOutcome, remove_fields};
 use mailrook_mime::parse_header_fields;
 use tokio::time::timeout;

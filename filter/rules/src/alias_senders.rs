@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use mailrook_policies::{Policy, PolicyCache, Stored};
+use mailrook_shared_state::policies::{Policy, PolicyCache, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicyKind, PolicySubject, RecipientResolution},

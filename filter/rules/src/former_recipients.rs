@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use mailrook_former_addresses::{FormerAddress, FormerIndex, FormerName};
-use mailrook_policies::PolicyCache;
+use mailrook_directory::former_addresses::{FormerAddress, FormerIndex, FormerName};
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{AccountId, Address};
 

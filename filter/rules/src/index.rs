@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use mailrook_policies::{PolicyCache, Stored};
+use mailrook_shared_state::policies::{PolicyCache, Stored};
 use mailrook_store_api::meta::{PolicyKey, PolicySubject};
 use mailrook_types::Timestamp;
 

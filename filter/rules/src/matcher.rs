@@ -11,7 +11,7 @@ use std::{
     ptr,
 };
 
-use mailrook_former_addresses::FormerName;
+use mailrook_directory::former_addresses::FormerName;
 use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use mailrook_policies::Policy;
+use mailrook_shared_state::policies::Policy;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_policies::{self as policies, Stored};
+use mailrook_shared_state::policies::{self as policies, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, PolicySubject},
@@ -386,7 +386,8 @@ fn nested_senders_keep_their_format() {
 async fn former_addresses_are_read_only_if_a_rule_names_a_recipient() {
     let store = MemoryCluster::new();
     store.set_reachable(false);
-    let (ann, cache) = (address("ann@b.test"), mailrook_former_addresses::FormerIndex::cache());
+    let (ann, cache) =
+        (address("ann@b.test"), mailrook_directory::former_addresses::FormerIndex::cache());
     for (pattern, is_read) in [("@b.test", false), ("ann@", false), ("anna@b.test", true)] {
         let mut rule = stored("a site junk");
         rule.value.conditions.recipient = MailboxPattern::parse(pattern).ok();

@@ -13,14 +13,14 @@ use std::{
 };
 
 use futures::future::{BoxFuture, join_all};
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::{Cache, EvictionPolicy};
-use mailrook_filter_api::count;
+use mailrook_hooks::smtp_filter::count;
 use mailrook_namespaces::NamespaceCache;
 use mailrook_net::BlockingPool;
-use mailrook_policies::PolicyCache;
 use mailrook_rules::{Rule, RuleIndex};
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_sieve_store::SieveStore;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker,
     PreparedMessage, StoreError,

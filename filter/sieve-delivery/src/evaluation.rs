@@ -11,7 +11,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use mailrook_filter_api::count;
+use mailrook_directory::subaddress::subaddress_owner_with;
+use mailrook_hooks::smtp_filter::count;
 use mailrook_sieve::{
     Action, ActionKind, ChainEntry, DuplicateId, Envelope, Environment, Facts, Input, Limits,
     Message, Need, Outcome, Question, Run, RuntimeError, Store, Tz,
@@ -20,7 +21,6 @@ use mailrook_store_api::{
     StoreError,
     shard::{MailboxInfo, TrackingId},
 };
-use mailrook_subaddress::subaddress_owner_with;
 use mailrook_types::{MailboxName, RecipientDelimiters, ReversePath, SpecialUse};
 use tokio::time::timeout;
 

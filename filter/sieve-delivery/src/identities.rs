@@ -1,6 +1,6 @@
 //! Display names of an account and of its JMAP identities (RFC 8621 §6), for its vacation replies.
 
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_store_api::{IDENTITIES_ANNOTATION, StoreError, shard::SERVER_MAILBOX_ID};
 use mailrook_types::Address;
 use serde_json::{Map, Value};

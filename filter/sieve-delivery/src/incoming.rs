@@ -1,6 +1,6 @@
 //! Envelope and origin of an incoming message, as far as scripts need them.
 
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_store_api::shard::{
     Custody, MessageProvenance, QueuedDsnNotify, TransportRequirements,
 };

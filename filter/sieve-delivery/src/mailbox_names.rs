@@ -2,8 +2,8 @@
 //! ones, but never make a personal name a shared one.
 
 use futures::future::try_join_all;
+use mailrook_directory::restored::bound_account;
 use mailrook_namespaces::BindingWindow;
-use mailrook_restored_accounts::bound_account;
 use mailrook_sharing::guest_access::{is_reserved_name, owner_prefix, parse_shared_name};
 use mailrook_sieve_store::{RuleFolder, SieveError};
 use mailrook_store_api::{StoreError, meta::PolicySubject, shard::MailboxRef};

@@ -1,6 +1,6 @@
 //! Sieve metrics.
 
-mailrook_filter_api::counters! {
+mailrook_hooks::counters! {
     /// Counters since the start of the process. Actions count once they are committed.
     pub struct SieveMetrics {
         /// Deliveries for which scripts ran.

@@ -1,7 +1,7 @@
 //! Interface to the site's rules and keys for outbound mail.
 
 use bytes::Bytes;
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_store_api::StoreFuture;
 use mailrook_types::{AccountId, Domain, ReversePath, Timestamp};
 

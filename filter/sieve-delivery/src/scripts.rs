@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_sieve::{
     CompileErrors, CompileOptions, Script, ScriptRef, SetCompiler, compile, written_mailboxes,
@@ -17,7 +18,6 @@ use mailrook_sieve_store::{
     AFTER, BEFORE, Forwarding, RuleFolder, SieveError, SieveSnapshot, SieveStore, blocked_senders,
     forwarding_script, rule_folders, vacation_script,
 };
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{StoreError, meta::PolicySubject};
 use mailrook_types::{AccountId, Address, Domain, MailboxName};
 use tokio::{sync::Mutex, task::spawn_blocking};

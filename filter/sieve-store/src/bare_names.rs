@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
 use mailrook_namespaces::{NamespacePolicy, PUBLIC_FOLDERS, ScriptNames};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::guest_access::GuestGrants;
 use mailrook_store_api::{
     DirectoryCalls,

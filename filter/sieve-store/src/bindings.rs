@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use mailrook_directory::subaddress::subaddress_owner;
 use mailrook_store_api::{
     StoreError,
     shard::{SieveChange, TargetBinding},
 };
-use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{AccountId, Address, Feature};
 
 use crate::{Forwarding, SieveError, SieveStore};

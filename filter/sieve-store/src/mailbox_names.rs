@@ -6,9 +6,9 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mailrook_directory::restored::bound_account;
 use mailrook_namespaces::{BindingWindow, ScriptNames};
-use mailrook_policies as policies;
-use mailrook_restored_accounts::bound_account;
+use mailrook_shared_state::policies;
 use mailrook_sharing::guest_access::{OTHER_USERS, parse_shared_name};
 use mailrook_sieve::{locate_mailbox_warnings, written_mailboxes};
 use mailrook_store_api::{

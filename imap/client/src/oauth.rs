@@ -7,16 +7,16 @@ use std::{
     time::Duration,
 };
 
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{RSA_PKCS1_SHA256, RsaKeyPair},
+};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use futures::future::BoxFuture;
 use hyper::{Request, StatusCode, header};
 use mailrook_net::{HttpUrl, send_http_request};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
-use ring::{
-    rand::SystemRandom,
-    signature::{RSA_PKCS1_SHA256, RsaKeyPair},
-};
 use rustls::pki_types::{PrivatePkcs8KeyDer, pem::PemObject};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -228,7 +228,7 @@ impl TokenSource {
         let head = BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"RS256","typ":"JWT"}"#);
         let claims = BASE64_URL_SAFE_NO_PAD.encode(claims.to_string());
         let message = format!("{head}.{claims}");
-        let mut signature = vec![0; key.public().modulus_len()];
+        let mut signature = vec![0; key.public_modulus_len()];
         let random = SystemRandom::new();
         key.sign(&RSA_PKCS1_SHA256, &random, message.as_bytes(), &mut signature)
             .map_err(|_| ClientError::Temporary("cannot sign the token request".to_owned()))?;

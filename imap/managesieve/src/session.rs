@@ -4,7 +4,6 @@ use std::{fmt, io, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
-use mailrook_call_context::{StallObserver, with_stall_observer};
 use mailrook_imap_server::{
     BackendProxy, BackendSession, BufferedStream, ClientInfo, InputError, MailAccessSettings,
     MailClientConnection, end_reason_text, log_forced_close,
@@ -13,6 +12,7 @@ use mailrook_net::SessionEndReason;
 use mailrook_sieve::{CAPABILITIES, NOTIFY_METHODS};
 use mailrook_sieve_store::{SieveError, SieveStore};
 use mailrook_store_api::AccountDirectory;
+use mailrook_store_api::call_context::{StallObserver, with_stall_observer};
 use mailrook_types::{AccountId, Address};
 
 use crate::{

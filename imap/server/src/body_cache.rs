@@ -10,8 +10,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use mailrook_admin_types::metrics::CacheStats;
 use mailrook_cache::{Cache, EvictionPolicy};
-use mailrook_metrics::CacheStats;
 use mailrook_types::{AccountId, BlobHash};
 
 /// Estimated memory of an entry apart from its bytes: the key, and moka's nodes and counters.

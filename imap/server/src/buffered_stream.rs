@@ -9,9 +9,9 @@ use std::{
     time::Duration,
 };
 
-use mailrook_call_context::SharedBarrier;
 use mailrook_net::{SessionEndSignal, Stream, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;
+use mailrook_store_api::call_context::SharedBarrier;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,

@@ -4,13 +4,13 @@
 //! Names in commands are translated here, and those in responses by the session's writer. Only LIST
 //! and LSUB, which match patterns against the client's hierarchy, work on client names.
 
+use mailrook_directory::restored::current_account;
 use mailrook_imap_proto::{
     command::{ImapCommand, NotifyMailboxFilter},
     response::ImapResponseCode,
     writer::MailboxNaming,
 };
 use mailrook_namespaces::NamespaceView;
-use mailrook_restored_accounts::current_account;
 use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
 

@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
+use mailrook_admin_types::metrics::CacheStats;
 use mailrook_auth::{FailedLoginLimits, LoginContext, LoginDriver, LoginServices, LoginStep};
 use mailrook_bayes::JunkTrainer;
 use mailrook_config::{ConnectionsConfig, ImapConfig, Pop3Config};
-use mailrook_metrics::CacheStats;
 use mailrook_namespaces::NamespaceCache;
 use mailrook_net::{BlockingPool, ClientConnection, SessionRegistration, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;

@@ -3,7 +3,6 @@
 use std::{io, sync::Arc};
 
 use futures::future::BoxFuture;
-use mailrook_call_context::{SharedBarrier, StallObserver, with_stall_observer};
 use mailrook_imap_proto::{
     command::{
         AppendCommandHead, AppendMessage, AppendPiece, ImapCommand, SortCommand, Tag,
@@ -13,6 +12,7 @@ use mailrook_imap_proto::{
     framing::ImapFramerEvent,
     response::{ImapResponseCode, ResponseStatus},
 };
+use mailrook_store_api::call_context::{SharedBarrier, StallObserver, with_stall_observer};
 use mailrook_types::UidSet;
 use tokio::time::Duration;
 

@@ -10,8 +10,8 @@ mod watched_mailboxes;
 use std::time::Duration;
 
 use futures::FutureExt;
-use mailrook_call_context::SharedBarrier;
 use mailrook_imap_proto::writer::ImapResponseWriter;
+use mailrook_store_api::call_context::SharedBarrier;
 use mailrook_store_api::shard::{MailboxChanges, MailboxStatus, MessageIndexEntry};
 use mailrook_types::{ModSeq, SystemFlags, Uid, UidSet};
 

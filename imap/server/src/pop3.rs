@@ -16,13 +16,13 @@ mod uidls;
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use mailrook_call_context::{SharedBarrier, StallObserver, with_stall_observer};
 use mailrook_imap_proto::pop3::{
     Pop3Command, Pop3Framer, Pop3FramerEvent, Pop3ParseError, Pop3ReplyWriter, Pop3ResponseCode,
     Pop3State,
 };
 use mailrook_net::SessionEndReason;
 use mailrook_store_api::StoreError;
+use mailrook_store_api::call_context::{SharedBarrier, StallObserver, with_stall_observer};
 
 #[cfg(test)]
 pub(crate) use self::lock::WAIT_MAX as LOCK_WAIT_MAX;

@@ -7,8 +7,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, StoreError, shard::MailboxStatus};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
 

@@ -6,14 +6,14 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+use aws_lc_rs::signature::{RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
 use base64::{
     Engine,
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
-use getrandom_rng::SysRng;
+use getrandom::SysRng;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
-use ring::signature::{RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
 use rsa::pkcs8::EncodePrivateKey;
 use serde_json::{Value, json};
 

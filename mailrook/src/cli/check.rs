@@ -5,7 +5,7 @@ use std::{fs::File, net::IpAddr, path::Path};
 use mailrook_admin_cli::list_domains;
 use mailrook_config::{Config, MailRouteDomain};
 use mailrook_net::CertificateExpiry;
-use mailrook_privileges::{self as privileges, UnixIdentity};
+use mailrook_net::privileges::{self as privileges, UnixIdentity};
 use mailrook_types::{NodeRole, Timestamp};
 
 use super::{CliError, Context};

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf};
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_formation::{check_secret_file, generate_secret};
-use mailrook_privileges::{UnixIdentity, write_secret};
+use mailrook_net::privileges::{UnixIdentity, write_secret};
 use serde_json::json;
 
 /// Arguments of `mailrook cluster secret`.
@@ -31,8 +31,8 @@ pub fn run(arguments: SecretArguments, context: &Context) -> Result<(), CliError
     }
     let changed = arguments.renew || existing.is_none_or(|file| file.len() == 0);
     if changed {
-        let owner =
-            owner.or_else(|| UnixIdentity::owner(&path).filter(|_| mailrook_privileges::is_root()));
+        let owner = owner
+            .or_else(|| UnixIdentity::owner(&path).filter(|_| mailrook_net::privileges::is_root()));
         write_secret(&path, generate_secret().as_bytes(), owner.as_ref())
             .map_err(|error| CliError::Refused(format!("cannot write {name}: {error}")))?;
     }
@@ -54,7 +54,9 @@ fn configured_file(context: &Context) -> Result<(PathBuf, Option<UnixIdentity>),
     };
     let owner = match config.user.as_deref() {
         Some(user) => UnixIdentity::find(Some(user)).map_err(CliError::Refused)?,
-        None => UnixIdentity::owner(&config.data_dir).filter(|_| mailrook_privileges::is_root()),
+        None => {
+            UnixIdentity::owner(&config.data_dir).filter(|_| mailrook_net::privileges::is_root())
+        }
     };
     Ok((path, owner))
 }

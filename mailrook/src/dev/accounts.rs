@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, io, path::Path};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AdminCall, AdminClient, AdminReply, AdminRequest, Pages, Secret};
 use mailrook_admin_cli::generate_password;
-use mailrook_privileges::write_secret;
+use mailrook_net::privileges::write_secret;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 

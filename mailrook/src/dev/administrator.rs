@@ -7,7 +7,7 @@ use std::{
 };
 
 use mailrook_admin_api::{AdministratorRequest, RoleGrant, Secret};
-use mailrook_privileges::write_secret;
+use mailrook_net::privileges::write_secret;
 use serde::Serialize;
 
 use super::accounts::RequestSender;

@@ -16,7 +16,7 @@ use std::{
 use mailrook_admin_api::{AdminClient, AdminRequest, ClusterStatus};
 use mailrook_admin_cli::{CliError, Output};
 use mailrook_config::{Config, ListenAddress};
-use mailrook_privileges::make_data_dir;
+use mailrook_net::privileges::make_data_dir;
 use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
 use mailrook_transport::JoinToken;
 use mailrook_types::NodeRole;

@@ -21,7 +21,7 @@ use mailrook_admin_cli::{CliError, Output};
 use mailrook_cluster::FaultInjection;
 use mailrook_config::{Config, ConfigSource, ListenAddress, LogFormat, LogLevel};
 use mailrook_control::{FEATURE_LEVELS, feature_levels_up_to};
-use mailrook_privileges::make_data_dir;
+use mailrook_net::privileges::make_data_dir;
 use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
 use mailrook_store_api::meta::FeatureLevels;
 use serde::Serialize;

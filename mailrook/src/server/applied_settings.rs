@@ -6,11 +6,11 @@
 use std::{fs::File, io, path::Path};
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
 use mailrook_config::{AgreementScope, Config, ConfigSource, SiteSettings};
 use mailrook_net::{load_secret, trusted_roots};
 use mailrook_oauth::TokenVerifier;
-use mailrook_site_settings::StoredSettings;
 use mailrook_types::NodeRole;
 use zeroize::Zeroizing;
 

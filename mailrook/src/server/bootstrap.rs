@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use mailrook_admin_server::{AdminEntryPoint, AdminListener, StartupHost, admin_router};
 use mailrook_health::CrashRecord;
+use mailrook_net::privileges::{self as privileges, UnixIdentity};
 use mailrook_net::{ShutdownSignal, TlsAcceptor};
-use mailrook_privileges::{self as privileges, UnixIdentity};
 use mailrook_sendmail::make_spool;
 use mailrook_supervisor::Supervisor;
 use mailrook_types::NodeRole;
 use mailrook_web::HealthSource;
-use mailrook_webmail::console_router;
+use mailrook_web::assets::console_router;
 use tracing::{info, warn};
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 
 pub(super) fn add_cpu_metrics(page: &mut MetricsPage) {
     let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();

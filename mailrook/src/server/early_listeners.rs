@@ -3,8 +3,8 @@
 use std::{net::SocketAddr, sync::Arc, time::Instant};
 
 use mailrook_admin_api::{ListenerInfo, ServerStatus};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::NodeStatus;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::{ConnectionLimiter, ShutdownSignal, ShutdownTrigger};
 use mailrook_types::Domain;
 

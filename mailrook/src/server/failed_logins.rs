@@ -1,6 +1,6 @@
 //! Metrics of failed logins.
 
-use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_net::LoginThrottle;
 
 /// Adds metrics for the number of failed logins and of the delays that they cause.

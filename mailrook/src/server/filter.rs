@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_bayes::JunkClassifier;
 use mailrook_config::Config;
 use mailrook_dns::Resolve;
 use mailrook_filter::{ReputationStore, SpamFilter, SpamFilterDependencies, StandingSink};
 use mailrook_hooks::{HookStatus, Hooks};
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_reports::DmarcResultCollector;
 use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use mailrook_auth::BrowserLogins;
 use mailrook_bayes::JunkTrainer;
+use mailrook_jmap::uploads::{UploadError, UploadedFiles};
 use mailrook_jmap::{Id, Limits, Methods};
 use mailrook_jmap_contacts::{CONTACTS_CAPABILITY, ContactMethods};
 use mailrook_jmap_mail::{
@@ -27,7 +28,6 @@ use mailrook_smtp_server::{DirectSubmission, SubmissionRefusal};
 use mailrook_store_api::{Mailstore, StoreFuture};
 use mailrook_store_client::StoreClient;
 use mailrook_types::AccountId;
-use mailrook_uploads::{UploadError, UploadedFiles};
 use mailrook_web::{
     BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, WebPushServices,
     jmap_router,

@@ -7,10 +7,10 @@ use mailrook_account_sync::{
     service::{SettingsOrigin, SyncService, SyncSettings},
 };
 use mailrook_admin_server::{AddressHolds, NodeAddresses};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_auth::{ForeignPasswords, LdapLoginSettings, LdapLogins, LoginServices};
 use mailrook_config::{Config, LdapConfig};
 use mailrook_ldap::LdapClient;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_migrate_service::MigrationService;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_client::StoreClient;

@@ -6,8 +6,8 @@ use std::{
 };
 
 use mailrook_config::{Config, ListenAddress, ListenConfig};
+use mailrook_net::privileges::UnixIdentity;
 use mailrook_net::{BindAddress, InheritedSockets, Listener};
-use mailrook_privileges::UnixIdentity;
 
 use super::StartError;
 

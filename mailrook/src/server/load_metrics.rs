@@ -1,8 +1,8 @@
 //! Metrics of the shards' admission control and background work.
 
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::{ConsensusGroup, GroupLoad, Node};
 use mailrook_mailbox::mailboxes_awaiting_purge;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_types::ShardId;
 
 pub(super) fn add_load_metrics(page: &mut MetricsPage, loads: &[GroupLoad]) {

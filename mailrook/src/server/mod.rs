@@ -129,7 +129,7 @@ impl Server {
     /// # Errors
     /// Returns a description of the problem, with a remedy.
     pub async fn start(mut options: StartOptions) -> Result<Server, StartError> {
-        mailrook_sizing::install_budget(options.config.memory.budget_bytes());
+        mailrook_budget::sizing::install_budget(options.config.memory.budget_bytes());
         let (close, shutdown) = ShutdownTrigger::new();
         let mut jobs = Supervisor::new(shutdown);
         let bootstrap = Bootstrap::start(&options, &mut jobs)?;

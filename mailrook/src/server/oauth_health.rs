@@ -123,7 +123,7 @@ impl OauthHealth {
 mod tests {
     use mailrook_auth::SubjectProvider;
     use mailrook_oauth::HttpUrl;
-    use mailrook_policies as policies;
+    use mailrook_shared_state::policies;
     use mailrook_store_api::meta::{MetaCommand, MetaReply, NewAccount};
     use mailrook_store_memory::MemoryCluster;
     use mailrook_test_issuer::TestIssuer;

@@ -9,9 +9,9 @@ use std::{
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::{ServerHealth, list_shards};
 use mailrook_admin_cluster::group_name;
+use mailrook_admin_types::metrics::MetricsPage;
 use mailrook_cluster::{GroupStatus, RaftRole};
 use mailrook_health::{fetch_reports, has_healthy_substitute, is_cut_off_from_leader};
-use mailrook_metrics::MetricsPage;
 use mailrook_types::ShardId;
 use mailrook_web::{HealthSource, Readiness};
 use murder_proxy_sessions::{SHED_SERVICES, shed_clients_while_cut_off};

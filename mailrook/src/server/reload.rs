@@ -4,9 +4,9 @@
 use std::sync::atomic::Ordering;
 
 use mailrook_admin_api::ReloadResult;
+use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_config::{Config, ConfigSource, SettingTable, TakesEffect};
 use mailrook_health::log_expiring_certificates;
-use mailrook_site_settings::StoredSettings;
 use mailrook_types::{
     Timestamp,
     message_memory::{pool_memory_min, smtp_memory_min},

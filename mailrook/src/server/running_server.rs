@@ -22,6 +22,7 @@ use mailrook_admin_cluster::{
 };
 use mailrook_admin_host::{AdminError, BackupHost, MigrationHost, SessionHost, SiteSettingsHost};
 use mailrook_admin_server::{ClusterHost, ExaminationInput, NodeAddresses, PublicSite, ServerHost};
+use mailrook_admin_types::metrics::{CacheStats, Histogram, MetricKind, MetricsPage};
 use mailrook_backup_service::{BackupService, ColdService};
 use mailrook_budget::PoolUsage;
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
@@ -33,7 +34,6 @@ use mailrook_health::{
     LeaderlessGroups, OverviewCache, QueueMetrics, add_certificate_metrics, add_garbage_metrics,
     add_order_metrics, read_history,
 };
-use mailrook_metrics::{CacheStats, Histogram, MetricKind, MetricsPage};
 use mailrook_migrate_service::MigrationService;
 use mailrook_net::{CertificateExpiry, LoginThrottle, ShutdownTrigger, TlsAcceptor};
 use mailrook_sender::{DsnGenerator, ReturnPaths};

@@ -107,7 +107,7 @@ pub(super) fn cpu_pool() -> BlockingPool {
 /// allow, and at least one.
 pub(super) fn hashing_pool(hash_memory: u64) -> BlockingPool {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let fitting = mailrook_sizing::MemoryShare::PasswordHashing.bytes() / hash_memory;
+    let fitting = mailrook_budget::sizing::MemoryShare::PasswordHashing.bytes() / hash_memory;
     BlockingPool::new(usize::try_from(fitting).unwrap_or(cores).min(cores), WAITING_MAX)
 }
 

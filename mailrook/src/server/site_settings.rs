@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, FutureExt, join_all};
 use mailrook_admin_cluster::LocalNode;
+use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_admin_host::{AdminError, NodeSettingsReport, NodeSettingsState, SiteSettingsHost};
 use mailrook_config::{Config, ConfigSource, SiteSettings};
 use mailrook_control::{PeerService, call_peer};
-use mailrook_site_settings::StoredSettings;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_transport::{LinkState, NODE_STOPPING};
 use parking_lot::{Mutex, RwLock};

@@ -13,6 +13,7 @@ use std::{
 };
 
 use mailrook_admin_cluster::{ClusterPeers, FeatureLevelUpgrade, LocalNode};
+use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
     ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions, RestoredPart,
@@ -24,9 +25,8 @@ use mailrook_control::{
 };
 use mailrook_formation::FormationService;
 use mailrook_health::ObservedDirectory;
-use mailrook_privileges::make_data_dir;
+use mailrook_net::privileges::make_data_dir;
 use mailrook_recovery::RecoveryAgent;
-use mailrook_site_settings::StoredSettings;
 use mailrook_store_api::{
     AccountDirectory as _, DirectoryCalls as _, StoreError,
     meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_command, meta_query},

@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_bayes::{JunkClassifier, TrainingVerdict, VerdictSink, VerdictSource};
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, TrainingLabel};
 

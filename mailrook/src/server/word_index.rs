@@ -12,11 +12,11 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::{ConsensusGroup, GroupChange, GroupWatch, Node, simulation::run_blocking};
 use mailrook_config::Config;
 use mailrook_extract::{Extraction, Extractor};
 use mailrook_kv::ReadView;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_search_index::{Content, IndexHost, IndexStatus, WordIndex};
 use mailrook_store_api::{AttachmentTexts, Mailstore, budget::MemoryPool, shard::LoadedChunk};
 use mailrook_store_client::StoreClient;

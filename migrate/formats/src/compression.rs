@@ -242,7 +242,8 @@ impl<R: BufRead> Read for Lz4Reader<R> {
             let mut block = vec![0; read_chunk_len(&mut self.input)?];
             self.input.read_exact(&mut block)?;
             let mut chunk = vec![0; self.chunk_bytes_max];
-            let len = lz4_flex::decompress_into(&block, &mut chunk).map_err(io::Error::other)?;
+            let len =
+                lz4_flex::block::decompress_into(&block, &mut chunk).map_err(io::Error::other)?;
             chunk.truncate(len);
             self.chunk = Cursor::new(chunk);
         }

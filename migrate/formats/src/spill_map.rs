@@ -105,7 +105,7 @@ impl SpillFile {
     }
 
     fn insert(&self, key: &[u8], value: &impl Serialize) -> Result<(), Problem> {
-        let value = postcard::to_stdvec(value).map_err(failed)?;
+        let value = postcard::to_vec(value).map_err(failed)?;
         let mut table = self.table()?;
         table.insert(key, &value[..]).map(drop).map_err(failed)
     }

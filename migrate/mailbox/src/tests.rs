@@ -16,7 +16,7 @@ use mailrook_types::{
     AccountId, Address, Domain, Feature, Flags, MailboxName, ModSeq, Rights, SystemFlags,
     Timestamp, Uid, UidSet, UidValidity,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     request::{Request, WireRequest},

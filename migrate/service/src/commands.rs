@@ -9,8 +9,8 @@ use mailrook_admin_api::{
     MigrationOutcome, MigrationPreview,
 };
 use mailrook_admin_host::{AdminError, MigrationHost};
+use mailrook_limits::retention::RetentionPolicy;
 use mailrook_migrate_sync::{Exceptions, Finding, StoredNote, SyncError};
-use mailrook_retention::RetentionPolicy;
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
     meta::{AccountHome, AccountRecord, BackendSecret, ExternalHome, MetaRefusal, meta_command},

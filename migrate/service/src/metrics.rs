@@ -6,7 +6,7 @@ use std::{
 };
 
 use mailrook_admin_api::{MigrationState, MigrationSummary};
-use mailrook_metrics::{Histogram, MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{Histogram, MetricKind, MetricsPage};
 use mailrook_migrate_sync::SyncReport;
 use parking_lot::Mutex;
 

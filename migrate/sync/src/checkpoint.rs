@@ -151,13 +151,13 @@ impl Checkpoint {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        lz4_flex::compress_prepend_size(&mailrook_kv::encode(&Stored::V1(self)))
+        lz4_flex::block::compress_prepend_size(&mailrook_kv::encode(&Stored::V1(self)))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, StoreError> {
         let damaged =
             |error: String| StoreError::Internal(format!("invalid migration checkpoint: {error}"));
-        let plain = lz4_flex::decompress_size_prepended(bytes)
+        let plain = lz4_flex::block::decompress_size_prepended(bytes)
             .map_err(|error| damaged(error.to_string()))?;
         let Stored::V1(checkpoint) =
             mailrook_kv::decode(&plain).map_err(|error| damaged(error.to_string()))?;

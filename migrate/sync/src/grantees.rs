@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use mailrook_restored_accounts::current_account;
+use mailrook_directory::restored::current_account;
 use mailrook_shared_state::{Codec, Table, table_ids::SYNC_CHECKPOINTS};
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Address, Timestamp};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use mailrook_limits::quota::{Allowance, effective_limit};
 use mailrook_migrate_mailbox::AccountMail;
-use mailrook_quota::{Allowance, effective_limit};
 use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, QuotaLimit};
 use mailrook_types::{AccountId, Feature};
 use tokio::time::timeout;

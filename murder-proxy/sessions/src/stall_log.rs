@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mailrook_admin_types::SessionProtocol;
-use mailrook_metrics::{Histogram, MetricKind, MetricsPage};
+use mailrook_admin_types::metrics::{Histogram, MetricKind, MetricsPage};
 use mailrook_net::{SessionEntry, SessionRegistry, StallReporter, StalledCommand};
 use mailrook_pacing::LogLimiter;
 use mailrook_types::{NodeId, ShardId};

@@ -5,9 +5,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, future::BoxFuture, stream};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_admin_types::{BackendProbe, Finding, Severity, Subsystem};
 use mailrook_auth::ProxiedProtocol;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::{AccountDirectory, meta::BackendRecord};
 use mailrook_types::{Address, Domain};
 use murder_proxy_connector::check_backend;

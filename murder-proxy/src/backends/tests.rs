@@ -3,10 +3,10 @@
 use std::{net::SocketAddr, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_admin_types::metrics::MetricsPage;
 use mailrook_auth::{LoginServices, RevocationWatcher, add_app_password, hash_password};
 use mailrook_imap_server::{MailAccessContext, MailAccessSettings};
 use mailrook_managesieve::ManageSieveContext;
-use mailrook_metrics::MetricsPage;
 use mailrook_net::{
     BlockingPool, CertificatePem, ConnectionLimits, LoginThrottle, LoginThrottleSettings,
     SessionEndMessage,

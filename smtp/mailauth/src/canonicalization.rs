@@ -2,9 +2,9 @@
 //!
 //! Only CRLF ends a line, as on the wire. A bare CR or LF is treated as an ordinary octet.
 
+use aws_lc_rs::digest::{Context, SHA256};
 use mailrook_mime::HeaderField;
 use memchr::{memchr2, memmem};
-use ring::digest::{Context, SHA256};
 use tokio::task::yield_now;
 
 use crate::limits::HASH_BYTES_AT_ONCE;
@@ -287,7 +287,7 @@ fn trim_end(line: &[u8]) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use ring::digest::digest as hash;
+    use aws_lc_rs::digest::digest as hash;
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_config::ReportsConfig;
 use mailrook_routing::tlsrpt::storage::COMPLETE_AFTER;
-use mailrook_sizing::MemoryShare;
 use mailrook_types::{Address, Domain};
 
 /// Settings for sending DMARC and TLS aggregate reports.

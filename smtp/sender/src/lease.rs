@@ -1,6 +1,6 @@
 //! A queue runner's local view of the lease on its claimed delivery jobs.
 //!
-//! This is no `mailrook_lease::Lease`: the shard grants and expires claims in its state machine,
+//! This is no `mailrook_supervisor::lease::Lease`: the shard grants and expires claims in its state machine,
 //! together with the jobs, and one command renews many of them.
 
 use std::time::Duration;

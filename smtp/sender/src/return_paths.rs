@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use mailrook_restored_accounts::current_account;
+use mailrook_directory::restored::current_account;
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError, batch_jobs,
     meta::RecipientResolution,

@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use mailrook_privileges::sync_directory_entry;
+use mailrook_net::privileges::sync_directory_entry;
 use rustix::{
     fd::OwnedFd,
     fs::{

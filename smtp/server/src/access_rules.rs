@@ -6,16 +6,16 @@
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
 use mailrook_config::ClientPreset;
-use mailrook_former_addresses::{FormerAddress, FormerIndex};
-use mailrook_policies::PolicyCache;
+use mailrook_directory::former_addresses::{FormerAddress, FormerIndex};
+use mailrook_directory::subaddress::{canonical_recipient, subaddress_owner};
 use mailrook_rules::{
     AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope,
     FormerRecipients, HitCounter, Rule, RuleIndex, RuleMatcher,
 };
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
 use mailrook_store_api::{StoreError, meta::LoginAccount};
-use mailrook_subaddress::{canonical_recipient, subaddress_owner};
 use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 use tokio::time::timeout;
 

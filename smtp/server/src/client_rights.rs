@@ -4,7 +4,7 @@
 use std::slice;
 
 use mailrook_config::{ClientPattern, SigningDomain, SmtpClientConfig};
-use mailrook_filter_api::ClientFiltering;
+use mailrook_hooks::smtp_filter::ClientFiltering;
 use mailrook_smtp_proto::SmtpReply;
 use mailrook_store_api::meta::LoginAccount;
 use mailrook_types::{Address, AddressPattern, ReversePath};

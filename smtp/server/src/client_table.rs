@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_config::SmtpClientConfig;
-use mailrook_filter_api::ClientFiltering;
+use mailrook_hooks::smtp_filter::ClientFiltering;
 use mailrook_store_api::{AccountDirectory, StoreError, meta::AccountRecord};
 use mailrook_types::AddressPattern;
 

@@ -105,7 +105,7 @@ impl ClientUsageSync {
                 connections: None,
                 usage: self.unsent.clone(),
             };
-            let row = postcard::to_stdvec(&row);
+            let row = postcard::to_vec(&row);
             let row = row.expect("serializing numbers and addresses into memory cannot fail");
             self.notices.publish(row).await?;
             self.unsent = Default::default();

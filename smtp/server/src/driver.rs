@@ -14,8 +14,7 @@ mod session_trace;
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use mailrook_auth::{LoginDriver, LoginGrant};
-use mailrook_call_context::{StallObserver, with_stall_observer};
-use mailrook_filter_api::{EarlyTalk, HelloInfo, SmtpConnectionInfo};
+use mailrook_hooks::smtp_filter::{EarlyTalk, HelloInfo, SmtpConnectionInfo};
 use mailrook_net::{
     ClientConnection, ConnectionPermit, PeerAddress, SessionEndMessage, SessionEndReason,
     SessionEndSignal, SessionRegistration, Stream,
@@ -24,6 +23,7 @@ use mailrook_smtp_proto::{
     EnhancedCode, HelloName, ReplyCode, SmtpCloseReason, SmtpReply, SmtpServiceKind, SmtpSession,
     SmtpSessionConfig, SmtpSessionEvent, SmtpSessionStep,
 };
+use mailrook_store_api::call_context::{StallObserver, with_stall_observer};
 use mailrook_store_api::{
     OperationTracker, TransmissionBegin, meta::LoginAccount, shard::DeduplicationKey,
 };

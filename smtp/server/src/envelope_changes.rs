@@ -7,7 +7,7 @@
 
 use std::{mem, slice};
 
-use mailrook_filter_api::{DeliveryInstructions, RecipientChange, SenderAuthentication};
+use mailrook_hooks::smtp_filter::{DeliveryInstructions, RecipientChange, SenderAuthentication};
 use mailrook_smtp_proto::{
     EnhancedCode, ForwardPath, MailCommand, NotifyParameter, ReplyCode, SmtpReply,
 };

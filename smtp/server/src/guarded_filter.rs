@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::FutureExt;
-use mailrook_filter_api::{
+use mailrook_hooks::smtp_filter::{
     ClientFiltering, DeliveryInstructions, EarlyTalk, FilterResult, FilterSession, HelloInfo,
     MessageVerdict, ReceivedMessage, RecipientInfo, STATUS_FIELD, SenderAuthentication,
     SmtpConnectionInfo, SmtpFilter,

@@ -10,7 +10,7 @@
 //! message, or it has not and the client retries. Copies that were already delivered are
 //! deduplicated by their [key](mailrook_store_api::shard::DeduplicationKey).
 //!
-//! An [`SmtpFilter`](mailrook_filter_api::SmtpFilter), if configured, filters the mail; this crate
+//! An [`SmtpFilter`](mailrook_hooks::smtp_filter::SmtpFilter), if configured, filters the mail; this crate
 //! does not know how.
 //!
 //! *Architecture Invariant:* this crate accesses the store only through the traits of `mailrook_store_api`, and decides

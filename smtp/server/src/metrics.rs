@@ -1,8 +1,8 @@
 //! SMTP server metrics.
 
-pub(crate) use mailrook_filter_api::{add, count};
+pub(crate) use mailrook_hooks::smtp_filter::{add, count};
 
-mailrook_filter_api::counters! {
+mailrook_hooks::counters! {
     /// Counters of the SMTP server since the start of the process. They never decrease.
     pub struct SmtpServerMetrics {
         /// Sessions that were started.

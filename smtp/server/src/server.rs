@@ -5,7 +5,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
 use mailrook_config::BareNewlineConfig;
-use mailrook_filter_api::SmtpFilter;
+use mailrook_hooks::smtp_filter::SmtpFilter;
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionRefusal, IpNetwork, Listener,
     ListenerSettings, SessionRegistry, ShutdownSignal, TlsAcceptor,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mailrook_filter_api::RecipientInfo;
+use mailrook_hooks::smtp_filter::RecipientInfo;
 use mailrook_smtp_proto::{
     EnhancedCode, MailCommand, NotifyParameter, OriginalRecipient, ReplyCode, SmtpReply,
 };

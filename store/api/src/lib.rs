@@ -7,8 +7,9 @@
 //!
 //! Callers send typed calls through [`DirectoryCalls`], [`MailstoreCalls`] and [`QueueCalls`].
 //!
-//! Besides the traits, this crate has only the types in their signatures and the preparation of
-//! messages. A feature that is built on the traits belongs to its user, or to a crate of its own.
+//! Besides the traits, this crate has only the types in their signatures, the options of calls
+//! ([`call_context`]), the preparation of messages, and a [`draft`] of the directory. A feature that
+//! is built on the traits belongs to its subject's crate.
 //!
 //! *Architecture Invariant:* this crate depends on neither RocksDB, Raft nor the shard's state
 //! machine, so that everything above it compiles and tests quickly.
@@ -16,12 +17,14 @@
 mod adoption;
 mod body_prefetcher;
 mod bulk_pool;
+pub mod call_context;
 mod calls;
 mod chunk_codec;
 mod contacts;
 mod detail_summary;
 mod directory;
 mod directory_pages;
+pub mod draft;
 mod email_index;
 mod error;
 mod job_batches;

@@ -8,9 +8,9 @@ mod dump;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::try_join_all;
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_search::{IndexSegment, SearchSignature, SegmentUids, SignatureSource, TextQuery};
-use mailrook_sizing::MemoryShare;
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
 use tokio::{sync::Semaphore, task};
 

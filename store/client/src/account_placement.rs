@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
+use mailrook_budget::sizing::MemoryShare;
+use mailrook_limits::quota::{UNLIMITED, effective_limit};
+use mailrook_limits::retention::RetentionPolicy;
 use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal,
     QuotaLimit, shard_command,
 };
 use mailrook_meta::{AccountRecord, MetaCommand, meta_query};
-use mailrook_quota::{UNLIMITED, effective_limit};
-use mailrook_retention::RetentionPolicy;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{StoreError, default_mailboxes};
 use mailrook_types::{AccountId, Domain, Feature, ShardId};
 use parking_lot::RwLock;

@@ -13,10 +13,10 @@ use std::{
 };
 
 use futures::FutureExt;
+use mailrook_admin_types::metrics::CacheStats;
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cluster::{ConsensusGroup, GroupWatch};
 use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution};
-use mailrook_metrics::CacheStats;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::{Feature, NodeId, ShardId, calls};
 use tokio::{task::coop::unconstrained, time::Instant};

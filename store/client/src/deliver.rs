@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt, future};
-use mailrook_call_context::with_busy_wait_limit;
 use mailrook_mailbox::{
     CommandRefusal, DeliverCommand, DeliverCommandRecipient, DeliveryOutcome, shard_command,
 };
+use mailrook_store_api::call_context::with_busy_wait_limit;
 use mailrook_store_api::{
     DeliveryRequest, OperationTracker, PreparedActions, StoreError,
     shard::limits::CONFIRMED_KEY_RETENTION,

@@ -5,7 +5,7 @@
 //! holders have acknowledged its revision or their leases have expired. See `docs/design/reads.md`
 //! for the reasoning.
 //!
-//! This is no `mailrook_lease::Lease`: many nodes hold one at once, and the grantor keeps them in
+//! This is no `mailrook_supervisor::lease::Lease`: many nodes hold one at once, and the grantor keeps them in
 //! memory.
 //!
 //! Invariant: a lease expires at most [`LEASE`] after the start of a read barrier that its grantor

@@ -15,7 +15,6 @@ pub(crate) mod word_lookup;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use mailrook_call_context::SharedBarrier;
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
 use mailrook_cold::ColdReader;
 use mailrook_kv::{KvError, decode, encode};
@@ -27,6 +26,7 @@ use mailrook_meta::{
 };
 use mailrook_pacing::Backoff;
 use mailrook_store_api::StoreError;
+use mailrook_store_api::call_context::SharedBarrier;
 use mailrook_transport::{LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId, StalledCallCause, Timestamp};
 use tokio::time::Instant;

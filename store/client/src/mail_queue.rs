@@ -8,7 +8,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt, future};
-use mailrook_call_context::with_busy_wait_limit;
 use mailrook_cluster::{ConsensusGroup, simulation};
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
@@ -16,6 +15,7 @@ use mailrook_mailbox::{
     QueueQueryCall, QueueReply, StripCustody, deduplication_slot, queue_command, queue_query,
     shard_command, shard_query,
 };
+use mailrook_store_api::call_context::with_busy_wait_limit;
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, QueueCalls, StoreError,
     StoreFuture, Transmission, TransmissionBegin,

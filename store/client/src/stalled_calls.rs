@@ -1,11 +1,11 @@
-//! Tracking of delayed calls, to report them to their sessions ([`mailrook_call_context::with_stall_observer`]).
+//! Tracking of delayed calls, to report them to their sessions ([`mailrook_store_api::call_context::with_stall_observer`]).
 //!
 //! A tracker is created only when a call must be retried. It reports the delay when dropped,
 //! however the call ends.
 
 use std::time::Duration;
 
-use mailrook_call_context::{StallObserver, current_stall_observer};
+use mailrook_store_api::call_context::{StallObserver, current_stall_observer};
 use mailrook_types::{AccountId, NodeId, ShardId, StalledCall, StalledCallCause};
 use tokio::time::Instant;
 

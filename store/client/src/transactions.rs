@@ -1,8 +1,8 @@
 //! Follow-up updates on the shards after directory transactions.
 
 use futures::{FutureExt, StreamExt, stream};
+use mailrook_limits::retention::apply_retention;
 use mailrook_meta::{MetaRefusal, TransactionEffects};
-use mailrook_retention::apply_retention;
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Feature};
 

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_pacing::Backoff;
-use mailrook_sizing::MemoryShare;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -7,7 +7,7 @@
 
 use std::{cell::Cell, convert::Infallible, io, marker::PhantomData};
 
-use rand_core::TryRng;
+use rand::TryRng;
 use tokio::sync::Semaphore;
 
 /// Threads of [`run_blocking`]: half of tokio's blocking pool, so that a hung disk leaves threads

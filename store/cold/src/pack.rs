@@ -7,12 +7,12 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use mailrook_mailbox::{ColdLocation, ColdPart, PackId, PartKey};
-use ring::{
+use aws_lc_rs::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     rand::{SecureRandom, SystemRandom},
 };
+use bytes::Bytes;
+use mailrook_mailbox::{ColdLocation, ColdPart, PackId, PartKey};
 
 use crate::{PackStore, TierError};
 

@@ -65,7 +65,7 @@ impl Extractor {
             let mut command = Command::new(PROGRAM);
             command.arg0("mailrook").arg(SUBCOMMAND).args([
                 document.len().to_string(),
-                mailrook_sizing::extraction_bytes().to_string(),
+                mailrook_budget::sizing::extraction_bytes().to_string(),
                 cpu_seconds.to_string(),
                 skipped_steps.to_string(),
             ]);

@@ -133,7 +133,8 @@ fn pdf_words_are_assembled_from_glyphs() {
 fn deleted_text_and_metadata_are_left_out() {
     let word = "<p><t>a</t><del><t>b</t></del><instrText>c</instrText>\n<t>&#233;</t></p>";
     assert_eq!(text(&zip(&[("word/document2.xml", word)])), "aé");
-    let cells = "<c t='s'><v>7</v></c><c><f>SUM</f><v>8</v></c><c><is><t>inline</t></is></c>";
+    let cells = "<c t='s'><v>7</v></c><c t='b'><v>1</v></c>\
+                 <c><f>SUM</f><v>8</v></c><c><is><t>inline</t></is></c>";
     assert_eq!(text(&zip(&[("xl/worksheets/a.xml", cells)])), "8 inline");
     let flat = b"<!DOCTYPE d [<!ENTITY e 'entity'>]><office:document>\
                  <p>wo<annotation><date>1</date><p>note</p></annotation>rd&e;</p>";

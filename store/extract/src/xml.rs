@@ -97,8 +97,8 @@ impl Collector {
                 Ok(Event::Text(text)) => self.text(&text),
                 Ok(Event::CData(text)) => self.text(&text),
                 Ok(Event::GeneralRef(name)) => {
-                    let reference = format!("&{};", String::from_utf8_lossy(&name));
-                    self.text(unescape(&reference).unwrap_or_default().as_bytes());
+                    let reference = format!("&{};", &*name);
+                    self.text(&unescape(&reference).unwrap_or_default());
                 }
                 Ok(Event::Eof) if self.elements.is_empty() => return Ok(()),
                 Ok(Event::Eof) | Err(_) => break,
@@ -121,7 +121,7 @@ impl Collector {
         match (role, self.paragraphs.last_mut()) {
             (Role::Paragraph | Role::PageHeader, _) => self.paragraphs.push(String::new()),
             (Role::Character(character), Some(paragraph)) => paragraph.push(character),
-            (Role::Sheet, _) => output.line(&attribute(element, b"name").unwrap_or_default())?,
+            (Role::Sheet, _) => output.line(&attribute(element, "name").unwrap_or_default())?,
             _ => {}
         }
         Ok(())
@@ -140,14 +140,14 @@ impl Collector {
         }
     }
 
-    fn text(&mut self, text: &[u8]) {
+    fn text(&mut self, text: &str) {
         let is_visible = match self.elements.last() {
             Some(Role::Text | Role::PageHeader) => true,
             Some(Role::Paragraph) => self.dialect == Dialect::OpenDocument,
             _ => false,
         };
         if is_visible && let Some(paragraph) = self.paragraphs.last_mut() {
-            paragraph.push_str(&String::from_utf8_lossy(text));
+            paragraph.push_str(text);
         }
     }
 }
@@ -155,36 +155,37 @@ impl Collector {
 fn office_role(element: &BytesStart<'_>) -> Role {
     match element.local_name().as_ref() {
         // The value of such a cell is an index of a shared string, or a Boolean.
-        b"c" if matches!(attribute(element, b"t").as_deref(), Some("s" | "b")) => Role::Hidden,
-        b"p" | b"si" | b"c" | b"comment" | b"cm" | b"pt" | b"rt" => Role::Paragraph,
-        b"oddHeader" | b"oddFooter" | b"evenHeader" | b"evenFooter" | b"firstHeader"
-        | b"firstFooter" => Role::PageHeader,
-        b"t" | b"v" | b"text" => Role::Text,
-        b"br" | b"cr" | b"tab" | b"ptab" => Role::Character(' '),
-        b"noBreakHyphen" => Role::Character('-'),
-        b"sheet" => Role::Sheet,
-        b"Fallback" | b"del" | b"moveFrom" | b"rPh" => Role::Hidden,
+        "c" if matches!(attribute(element, "t").as_deref(), Some("s" | "b")) => Role::Hidden,
+        "p" | "si" | "c" | "comment" | "cm" | "pt" | "rt" => Role::Paragraph,
+        "oddHeader" | "oddFooter" | "evenHeader" | "evenFooter" | "firstHeader" | "firstFooter" => {
+            Role::PageHeader
+        }
+        "t" | "v" | "text" => Role::Text,
+        "br" | "cr" | "tab" | "ptab" => Role::Character(' '),
+        "noBreakHyphen" => Role::Character('-'),
+        "sheet" => Role::Sheet,
+        "Fallback" | "del" | "moveFrom" | "rPh" => Role::Hidden,
         _ => Role::Structure,
     }
 }
 
 fn open_document_role(element: &BytesStart<'_>, parent: Option<&Role>) -> Role {
     match element.local_name().as_ref() {
-        b"p" | b"h" | b"ruby-text" => Role::Paragraph,
-        b"s" | b"tab" | b"line-break" => Role::Character(' '),
-        b"spreadsheet" => Role::Sheet,
-        b"table" if parent == Some(&Role::Sheet) => Role::Sheet,
-        b"tracked-changes" | b"binary-data" | b"note-citation" | b"page-number" | b"page-count"
-        | b"sheet-name" => Role::Hidden,
+        "p" | "h" | "ruby-text" => Role::Paragraph,
+        "s" | "tab" | "line-break" => Role::Character(' '),
+        "spreadsheet" => Role::Sheet,
+        "table" if parent == Some(&Role::Sheet) => Role::Sheet,
+        "tracked-changes" | "binary-data" | "note-citation" | "page-number" | "page-count"
+        | "sheet-name" => Role::Hidden,
         // Spans, links and fields, unlike the metadata of a comment or a frame.
-        _ if element.name().as_ref().starts_with(b"text:") => Role::Text,
-        b"span" | b"a" => Role::Text,
+        _ if element.name().as_ref().starts_with("text:") => Role::Text,
+        "span" | "a" => Role::Text,
         _ => Role::Structure,
     }
 }
 
-fn attribute(element: &BytesStart<'_>, name: &[u8]) -> Option<String> {
+fn attribute(element: &BytesStart<'_>, name: &str) -> Option<String> {
     let mut attributes = element.attributes().map_while(Result::ok);
     let found = attributes.find(|attribute| attribute.key.local_name().as_ref() == name)?;
-    Some(unescape(str::from_utf8(&found.value).ok()?).ok()?.into_owned())
+    Some(unescape(&found.value).ok()?.into_owned())
 }

@@ -32,13 +32,12 @@ pub fn encode_exact<T: Serialize>(message: &T) -> Vec<u8> {
 
 /// Returns the length that [`encode`] would produce, without copying anything.
 pub fn encoded_len<T: Serialize>(record: &T) -> usize {
-    postcard::serialize_with_flavor(record, postcard::ser_flavors::Size::default())
-        .expect("a record of plain values is always encodable")
+    postcard::serialized_size(record).expect("a record of plain values is always encodable")
 }
 
 fn encode_with_capacity<T: Serialize>(record: &T, capacity: usize) -> Vec<u8> {
     // postcard fails only for a full fixed buffer or a sequence of unknown length; a Vec grows and records have neither.
-    postcard::to_io(record, Vec::with_capacity(capacity))
+    postcard::serialize_with_flavor(record, Vec::with_capacity(capacity))
         .expect("a record of plain values is always encodable")
 }
 
@@ -71,7 +70,7 @@ mod tests {
     fn capacity_does_not_change_the_encoding() {
         for len in [0, RECORD_CAPACITY_BYTES, 100_000] {
             let record = (u64::MAX, "x".repeat(len), Some(-1_i64));
-            let expected = postcard::to_stdvec(&record).unwrap();
+            let expected = postcard::to_vec(&record).unwrap();
             assert_eq!(encode(&record), expected);
             let exact = encode_exact(&record);
             assert_eq!(exact.capacity(), expected.len());

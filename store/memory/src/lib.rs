@@ -240,7 +240,7 @@ impl MemoryCluster {
 
     /// Creates the account on its shard, as the real client does when an account is first used.
     pub fn create_account(&self, record: &AccountRecord) -> Result<(), StoreError> {
-        let policy = mailrook_retention::RetentionPolicy::read(self, record).now_or_never();
+        let policy = mailrook_limits::retention::RetentionPolicy::read(self, record).now_or_never();
         let change = AccountAdminOperation::create(
             mailrook_store_api::default_mailboxes(),
             self.quota_of(record)?,
@@ -250,7 +250,7 @@ impl MemoryCluster {
     }
 
     fn quota_of(&self, record: &AccountRecord) -> Result<QuotaLimit, StoreError> {
-        let limit = mailrook_quota::effective_limit(self, record).now_or_never();
+        let limit = mailrook_limits::quota::effective_limit(self, record).now_or_never();
         limit.expect("in-memory queries never wait")
     }
 
@@ -280,7 +280,7 @@ impl MemoryCluster {
     fn take_step(&self) -> Result<(), StoreError> {
         let count_down = |left: u32| left.checked_sub(1);
         let steps_left = &self.1.steps_left;
-        if steps_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count_down) == Ok(1) {
+        if steps_left.try_update(Ordering::SeqCst, Ordering::SeqCst, count_down) == Ok(1) {
             self.set_reachable(false);
         }
         self.check_reachable()
@@ -354,7 +354,8 @@ impl MemoryCluster {
                         let change = AccountAdminOperation::SetQuota(self.quota_of(record)?);
                         self.change_whole(record.id, change)?;
                         if self.0.level.load(Ordering::SeqCst) >= Feature::KeptMail.level() {
-                            let apply = mailrook_retention::apply_retention(self, self, record.id);
+                            let apply =
+                                mailrook_limits::retention::apply_retention(self, self, record.id);
                             apply.now_or_never().expect("in-memory calls never wait")?;
                         }
                     }

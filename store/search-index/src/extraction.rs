@@ -170,7 +170,7 @@ impl WordIndex {
         let state = &self.0.extraction;
         let _turn = state.turn.lock().await;
         // Until the child starts, its memory covers the encoded copy.
-        let bytes = u64::from(unread_bytes) + mailrook_sizing::extraction_bytes();
+        let bytes = u64::from(unread_bytes) + mailrook_budget::sizing::extraction_bytes();
         let _memory = self.reserve(MemoryUse::Extraction, bytes).await?;
         let (document, digest) = match downloaded {
             Some(downloaded) => downloaded,

@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_mailbox::stored_messages::{self, MessageCounters};
-use mailrook_sizing::MemoryShare;
 use mailrook_types::{AccountId, ShardId};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};

@@ -145,7 +145,6 @@ impl<Body> SieveActions<Body> {
     /// Returns the size in a command, without the bodies.
     pub fn encoded_len(&self) -> usize {
         let fields = (&self.assumptions, &self.filings, &self.outgoing, &self.tracked);
-        let size = postcard::ser_flavors::Size::default();
-        postcard::serialize_with_flavor(&fields, size).unwrap_or(usize::MAX)
+        postcard::serialized_size(&fields).unwrap_or(usize::MAX)
     }
 }

@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_lease::LeaseStore;
 use mailrook_shard::SharedTableId;
 use mailrook_store_api::{SharedTables, StoreError};
+use mailrook_supervisor::lease::LeaseStore;
 use mailrook_types::Timestamp;
 
 use super::{Swap, change};

@@ -2,6 +2,7 @@
 //!
 //! - [`Table`]: rows of a cluster-wide table, changed through a [`Change`].
 //! - [`Setting`]: a value in the directory. Reads are local, and writes wait for every node.
+//! - [`policies`]: the directory's policy records.
 //! - [`Lease`]: a row that lets one node at a time do a job.
 //! - [`ClusterBroadcast`]: small messages to all processes.
 //!
@@ -13,6 +14,7 @@ mod change;
 mod cluster_broadcast;
 mod codec;
 mod lease_row;
+pub mod policies;
 mod setting;
 mod table;
 pub mod table_ids;
@@ -21,7 +23,9 @@ pub use change::{Change, NotACounter, Swap};
 pub use cluster_broadcast::ClusterBroadcast;
 pub use codec::{Codec, DecodeError};
 pub use lease_row::LeaseRow;
-pub use mailrook_lease::{Expiry, Lease, LeaseFormat, LeaseHolder, LeaseStore, LeaseTerms, Token};
+pub use mailrook_supervisor::lease::{
+    Expiry, Lease, LeaseFormat, LeaseHolder, LeaseStore, LeaseTerms, Token,
+};
 pub use setting::Setting;
 pub use table::{Edit, Scan, Table};
 

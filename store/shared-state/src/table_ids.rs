@@ -43,7 +43,7 @@ table_ids! {
     BROWSER_SESSIONS = SharedTableId::BROWSER_SESSIONS;
     /// Recently used or wrong second-factor codes: `auth`.
     SECOND_FACTOR_CODES = SharedTableId::SECOND_FACTOR_CODES;
-    /// Files that users have uploaded to compose mail: `web/uploads`.
+    /// Files that users have uploaded to compose mail: `web/jmap/core/src/uploads`.
     UPLOADED_FILES = SharedTableId(15);
     /// Responses to JMAP requests that clients may not have received: `web/server`.
     JMAP_ANSWERS = SharedTableId(16);

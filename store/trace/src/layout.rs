@@ -141,13 +141,13 @@ impl SegmentId {
 
 impl Segment {
     pub(crate) fn compress(&self) -> Vec<u8> {
-        lz4_flex::compress_prepend_size(&encode(self))
+        lz4_flex::block::compress_prepend_size(&encode(self))
     }
 
     pub(crate) fn decompress(stored: &[u8]) -> Option<Segment> {
         let (len, compressed) = stored.split_first_chunk::<4>()?;
         let len = (u32::from_le_bytes(*len) as usize).min(DECOMPRESSED_BYTES_MAX);
-        decode(&lz4_flex::decompress(compressed, len).ok()?)
+        decode(&lz4_flex::block::decompress(compressed, len).ok()?)
     }
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn parse_drops(key: &[u8], value: &[u8]) -> Option<(u8, [Timestamp; 2
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("serializing to memory cannot fail")
+    postcard::to_vec(value).expect("serializing to memory cannot fail")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(stored: &[u8]) -> Option<T> {
@@ -212,7 +212,7 @@ mod tests {
             \x01\x01S\x01\x01W\x01\x01M\x01\x01J\x01\xac\x02\x01\x04rule\x01\x01R\x01X";
         let (node, events) = ("one".to_owned(), vec![event.clone()]);
         let stored = Segment::V1 { node, events }.compress();
-        assert_eq!(lz4_flex::decompress_size_prepended(&stored).unwrap(), golden);
+        assert_eq!(lz4_flex::block::decompress_size_prepended(&stored).unwrap(), golden);
         let Segment::V1 { events, .. } = Segment::decompress(&stored).unwrap();
         assert_eq!(events, [event]);
     }
@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn the_setting_keeps_its_format() {
-        let change = mailrook_policies::put(TraceSettings::key(), &TraceSettings::default());
+        let change =
+            mailrook_shared_state::policies::put(TraceSettings::key(), &TraceSettings::default());
         assert_eq!(change.key.kind.0, 13);
         assert_eq!(change.value.unwrap(), br#"{"retention_days":7}"#);
     }

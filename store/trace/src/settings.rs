@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mailrook_policies::Policy;
+use mailrook_shared_state::policies::Policy;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_shared_state::table_ids::TRACE_INDEX;
 use mailrook_store_api::{
     SharedTables, StoreFuture,

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use mailrook_sizing::MemoryShare;
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};

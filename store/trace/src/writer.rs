@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_policies::PolicyCache;
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_shared_state::{Change, Table};
 use mailrook_store_api::{AccountDirectory, SharedTables, StoreError};
 use mailrook_types::{RecipientDelimiters, Timestamp};

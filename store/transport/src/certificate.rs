@@ -17,7 +17,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_types::{Date, NodeId};
 use rustls::{
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, UnixTime, pem::PemObject},
 };
 use sha2::{Digest, Sha256};
@@ -162,7 +162,7 @@ impl ClusterCertificate {
         };
         let anchors = [anchor];
         let verified = certificate.verify_for_usage(
-            ring::default_provider().signature_verification_algorithms.all,
+            aws_lc_rs::default_provider().signature_verification_algorithms.all,
             &anchors,
             // No intermediate certificates: the CA signs nodes directly.
             &[],

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use mailrook_tests::cluster::{Cluster, ClusterOptions};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::sample::median;
 use super::search_index;

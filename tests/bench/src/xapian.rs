@@ -70,7 +70,7 @@ fn cache_entry(parameters: &str, messages: &[Message]) -> Option<PathBuf> {
     for message in messages {
         digest.update(&message.bytes);
     }
-    Some(cache.join(format!("{:x}", digest.finalize())))
+    Some(cache.join(hex::encode(digest.finalize())))
 }
 
 /// Copies the contents of a directory, with their owners.

@@ -77,7 +77,13 @@ pub fn tls_config(ca_pem_file: &Path) -> io::Result<Arc<ClientConfig>> {
             certificate.map_err(|e| wire_error(format!("{}: {e:?}", ca_pem_file.display())))?;
         roots.add(certificate).map_err(io::Error::other)?;
     }
-    Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
+    Ok(Arc::new(
+        ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    ))
 }
 
 impl Conn {

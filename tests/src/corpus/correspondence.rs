@@ -6,7 +6,7 @@
 
 use base64::Engine as _;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use super::headers::{list_fields, provider_fields};
 use super::{BASE64, Message, Vocabulary, base64_lines, log_normal, quoted_printable};

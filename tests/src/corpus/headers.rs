@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 use super::BASE64;
 

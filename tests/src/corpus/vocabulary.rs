@@ -3,7 +3,7 @@
 //! The most frequent words are English. The others are joined from fragments of those, so that a
 //! rare word shares trigrams with common ones, as in real text.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::words::WORDS;

@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 /// Bytes that make a line of 76 characters (RFC 2045 §6.8).
 const LINE_DATA_BYTES: usize = 57;

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::atomic::AtomicBool;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::{ARRIVALS, COPIES, Job, STOCK, TOGETHER_MAX, Worker, wait};
@@ -98,8 +98,7 @@ impl Worker {
 
     fn flags(&mut self) -> FlagSet {
         let all = ["$Later", "\\Answered", "\\Flagged", "\\Seen", "label1"];
-        let mut flags: FlagSet =
-            all.choose_multiple(&mut self.random, 2).map(|f| (*f).to_owned()).collect();
+        let mut flags: FlagSet = all.sample(&mut self.random, 2).map(|f| (*f).to_owned()).collect();
         flags.truncate(self.random.random_range(0..=2));
         flags.sort();
         flags
@@ -120,7 +119,7 @@ impl Worker {
             }
             let count = self.random.random_range(1..=TOGETHER_MAX);
             let mut some: Vec<(String, u32)> =
-                fresh.choose_multiple(&mut self.random, count).cloned().collect();
+                fresh.sample(&mut self.random, count).cloned().collect();
             if some.is_empty() {
                 continue;
             }

@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::client::{Imap, Smtp, dot_stuffed};
 use crate::corpus::{Corpus, Message};

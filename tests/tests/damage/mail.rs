@@ -3,7 +3,7 @@
 use std::io;
 
 use mailrook_tests::client::{Imap, Smtp, dot_stuffed};
-use rand::{Rng, SeedableRng, distr::Alphanumeric, rngs::StdRng};
+use rand::{RngExt, SeedableRng, distr::Alphanumeric, rngs::StdRng};
 
 use crate::site::{PASSWORD, Port, Site, ensure};
 

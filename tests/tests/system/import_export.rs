@@ -12,7 +12,7 @@ use mailrook_tests::harness::{Account, Node, mailrook_bin};
 use mailrook_tests::old_server::{OldServer, OldServerOptions, Software};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../migrate/formats/samples");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mailrook_lease::{Expiry, Lease, LeaseStore, LeaseTerms, Token};
+use mailrook_supervisor::lease::{Expiry, Lease, LeaseStore, LeaseTerms, Token};
 
 use crate::{SharedState, StateError, record::LEASE};
 

@@ -22,6 +22,7 @@
 //! *Architecture Invariant:* this crate opens no port and starts no store. The process provides a [`Site`], and the
 //! [`BrowserLogins`](mailrook_auth::BrowserLogins).
 
+pub mod assets;
 mod auth;
 mod client_settings;
 mod connection;

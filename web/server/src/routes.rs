@@ -36,7 +36,7 @@ pub fn router(site: Arc<dyn Site>) -> Router {
         .fallback(match_ignoring_case)
         .layer(DefaultBodyLimit::max(autodiscover::REQUEST_BYTES_MAX))
         .with_state(site)
-        .merge(mailrook_webmail::router())
+        .merge(crate::assets::router())
 }
 
 /// Reason why a document is not served.

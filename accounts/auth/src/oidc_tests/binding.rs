@@ -2,7 +2,7 @@
 
 use mailrook_config::OauthConfig;
 use mailrook_oauth::{HttpUrl, TokenVerifier};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{CredentialScope, MetaAnswer, MetaQuery, MetaReply, PolicyKind, PolicySelection},

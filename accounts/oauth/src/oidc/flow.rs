@@ -4,12 +4,12 @@
 //! sign-in that another has started, nothing is stored before the user is authenticated, and only
 //! the browser that started a sign-in can finish it (RFC 6749 §10.12).
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use ring::{
+use aws_lc_rs::{
     digest::{SHA256, digest},
     hmac,
     rand::{SecureRandom, SystemRandom},
 };
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 
 /// Secret of one sign-in.
 pub struct FlowSecret([u8; 32]);

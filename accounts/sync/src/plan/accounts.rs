@@ -1,9 +1,9 @@
 //! Steps for accounts: creation, disabled state, passwords, quota and names.
 
-use mailrook_disablement::{DisabledBy, Disablement, disable_edits, enable_edits};
+use mailrook_directory::disablement::{DisabledBy, Disablement, disable_edits, enable_edits};
 use mailrook_ldap::User;
-use mailrook_policies::Policy;
-use mailrook_quota::UNLIMITED;
+use mailrook_limits::quota::UNLIMITED;
+use mailrook_shared_state::policies::Policy;
 use mailrook_store_api::meta::{
     AccountHome, AccountRecord, AliasTarget, Credential, DirectoryEdit, ExternalHome, NewAccount,
     PolicySubject,

@@ -2,8 +2,8 @@
 //!
 //! A permitted group is stored as its users' accounts, because it may have no address.
 
-use mailrook_policies::Policy;
 use mailrook_rules::{AliasSenders, MailboxPattern};
+use mailrook_shared_state::policies::Policy;
 use mailrook_store_api::meta::{DirectoryEdit, PolicyChange, PolicyKey, PolicySubject};
 use mailrook_types::{AccountId, Address, Feature, FeatureDisabled};
 

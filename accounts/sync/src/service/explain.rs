@@ -4,7 +4,7 @@ use mailrook_admin_types::{
     AccountSyncChange, AccountSyncOptions, AccountSyncOutcome, AccountSyncReport, AccountSyncStep,
 };
 use mailrook_auth::TrialLogin;
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_ldap::{EntryId, User};
 use mailrook_store_api::{StoreError, meta::AccountRecord};
 use mailrook_types::Address;

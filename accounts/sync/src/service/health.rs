@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_admin_types::{AccountSyncOutcome, AccountSyncStatus, Finding, Severity, Subsystem};
 use mailrook_ldap::LdapClient;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::ShutdownSignal;
 use mailrook_types::Domain;
 use tokio::time::timeout;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use mailrook_disablement::{DisabledBy, Disablement};
-use mailrook_policies as policies;
+use mailrook_directory::disablement::{DisabledBy, Disablement};
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     Mailstore,
     meta::{DomainLimits, PolicyKey, PolicyKind, PolicySubject, Revocations},
 };
 use mailrook_types::Feature;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Groups as distribution lists and as grantees.
 
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{SendAs, grant_key};
 use mailrook_store_api::meta::{GROUP_MEMBERS_MAX, PolicyKind, PolicySubject};
 

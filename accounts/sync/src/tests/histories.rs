@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::*;
 
@@ -76,7 +76,7 @@ impl History {
     fn mutate(&mut self) {
         let random = &mut self.random;
         let count = random.random_range(1..4);
-        let addresses = Vec::from_iter(ADDRESSES.choose_multiple(random, count).copied()).join(" ");
+        let addresses = Vec::from_iter(ADDRESSES.sample(random, count).copied()).join(" ");
         let (user, group) = (*USERS.choose(random).unwrap(), *GROUPS.choose(random).unwrap());
         match random.random_range(0..10) {
             0 => drop(self.users.remove(user)),

@@ -1,6 +1,6 @@
 //! Local accounts and aliases beside synced ones: conflicts, adoption and unlinking.
 
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 
 use super::*;
 

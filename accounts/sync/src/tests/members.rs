@@ -1,8 +1,8 @@
 //! Members of groups without an account, and restrictions on the senders of groups.
 
 use mailrook_ldap::{Contact, EntryId, Senders};
-use mailrook_policies as policies;
 use mailrook_rules::{AliasAccess, AliasRestrictions, AliasSender, AliasSenders};
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{Feature, ReversePath};
 

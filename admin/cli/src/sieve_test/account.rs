@@ -1,7 +1,7 @@
 //! The account that a dry run simulates: a new account, plus the mailboxes given with `--mailbox`.
 
-use mailrook_dot_levels::{DOT_LEVEL_TEXT, has_dot_level};
 use mailrook_sieve::{Question, Store};
+use mailrook_types::dot_levels::{DOT_LEVEL_TEXT, has_dot_level};
 use mailrook_types::{Address, MailboxName, RecipientDelimiters, SpecialUse};
 
 use super::{Arguments, spam::SpamStatus};

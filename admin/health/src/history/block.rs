@@ -98,7 +98,7 @@ impl Block {
         })
     }
 
-    fn decode_body(body: &[u8]) -> Result<Block, postcard::Error> {
+    fn decode_body(body: &[u8]) -> Result<Block, Box<dyn std::error::Error>> {
         let (mut block, rest) = postcard::take_from_bytes::<Block>(body)?;
         if !rest.is_empty() {
             block.outcomes = postcard::from_bytes(rest)?;
@@ -107,7 +107,7 @@ impl Block {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(&(self, &self.outcomes), vec![VERSION])
+        postcard::serialize_with_flavor(&(self, &self.outcomes), vec![VERSION])
             .expect("maps of numbers can be encoded")
     }
 

@@ -9,7 +9,7 @@
 use std::{collections::HashSet, fmt};
 
 use mailrook_admin_api::RESTORE_STAGING_PREFIX;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::{ShareAudience, SharingOwners, delegation::address_of};
 use mailrook_store_api::{
     meta::{PolicyKind, PolicySelection, PolicySubject},

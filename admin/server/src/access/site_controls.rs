@@ -7,13 +7,13 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, DelegationRequest, LifecycleRequest, LimitSetting, Permission,
     ScriptOwner,
 };
-use mailrook_disablement::{DisabledBy, Disablement};
-use mailrook_domains::domain_controls::{domain_limits, is_suspended};
-use mailrook_former_addresses::FormerIndex;
-use mailrook_policies as policies;
-use mailrook_quota::{QuotaDefaults, UNLIMITED};
+use mailrook_directory::disablement::{DisabledBy, Disablement};
+use mailrook_directory::domain_controls::{domain_limits, is_suspended};
+use mailrook_directory::former_addresses::FormerIndex;
+use mailrook_limits::quota::{QuotaDefaults, UNLIMITED};
 use mailrook_rules::{MailboxPattern, Rule};
 use mailrook_sender::HoldRecord;
+use mailrook_shared_state::policies;
 use mailrook_smtp_server::Journal;
 use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{Address, Domain, Feature, Timestamp};

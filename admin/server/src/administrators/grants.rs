@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use mailrook_admin_api::{Role, RoleGrant};
-use mailrook_policies::{self as policies, Policy, Stored};
+use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicySubject},

@@ -4,7 +4,7 @@
 //! therefore outlasts every change of password, and only a lockout by the site role deletes it.
 
 use mailrook_admin_api::RoleGrant;
-use mailrook_policies::{self as policies, Policy};
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{AccountRecord, PolicyChange, PolicyKey, PolicyKind, PolicySubject},

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mailrook_admin_api::{
     ADMIN_TOKEN_PREFIX, AdminTokenInfo, AdministratorReply, RoleGrant, Secret,
 };
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicyKey, PolicyKind, PolicySubject},

@@ -4,7 +4,7 @@ use mailrook_account_sync::Link;
 use mailrook_admin_api::{
     AdminRequest, DeclaredAccount, DeclaredQuota, FIRST_PASSWORD, LimitSetting, Secret,
 };
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_store_api::meta::{
     AccountRecord, MetaCommand, MetaRefusal, NewAccount, PolicySubject,
 };

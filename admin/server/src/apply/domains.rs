@@ -3,8 +3,8 @@
 use mailrook_admin_api::{
     AdminRequest, DeclaredDomain, DeclaredQuota, LifecycleRequest, LimitSetting, QuotaRequest,
 };
-use mailrook_policies as policies;
-use mailrook_quota::DefaultQuota;
+use mailrook_limits::quota::DefaultQuota;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{Address, Domain};
 

@@ -17,8 +17,8 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, ApplyProblem, ApplyStep, Declaration, Finding, RoleGrant, Severity,
     Subsystem,
 };
-use mailrook_draft::read_contents;
 use mailrook_sender::{mark_domains, unfinished_domains};
+use mailrook_store_api::draft::read_contents;
 use mailrook_store_api::{AccountDirectory, meta::DirectoryContents};
 use mailrook_types::Domain;
 

@@ -7,7 +7,7 @@ use std::{
 
 use mailrook_account_sync::Link;
 use mailrook_admin_api::{AdminRequest, ApplyPlan, ApplyProblem, ApplyStep, Declaration};
-use mailrook_policies::{Policy, Stored};
+use mailrook_shared_state::policies::{Policy, Stored};
 use mailrook_store_api::meta::{
     DirectoryContents, DirectoryDraft, MetaCommand, PolicyChange, PolicyKey, PolicySubject,
     meta_command,

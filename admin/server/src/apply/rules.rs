@@ -1,8 +1,8 @@
 //! Plans the changes of access rules.
 
 use mailrook_admin_api::{NewRule, RuleRequest, RuleScope};
-use mailrook_policies as policies;
 use mailrook_rules::{ClientPattern, HeaderPattern, MailboxPattern, Rule};
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{MetaRefusal, PolicySubject};
 use mailrook_types::{Address, Domain};
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, slice, sync::Arc};
 
 use mailrook_account_sync::{AddressClaim, AddressGuard};
 use mailrook_admin_api::{ApplyProblem, Declaration, RESTORE_STAGING_PREFIX};
-use mailrook_restored_accounts::linked_ids;
+use mailrook_directory::restored::linked_ids;
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{MetaCommand, meta_list, meta_query},

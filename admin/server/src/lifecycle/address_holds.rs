@@ -12,9 +12,10 @@ use std::{
 
 use futures::future::try_join_all;
 use mailrook_account_sync::{AddressClaim, AddressGuard};
+use mailrook_directory::restored::current_account;
+use mailrook_directory::subaddress::{delimiters_in, is_freed};
 use mailrook_namespaces::BindingWindow;
-use mailrook_policies::{self as policies, Policy};
-use mailrook_restored_accounts::current_account;
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, Mailstore, SharedTables, StoreError, StoreFuture,
@@ -23,7 +24,6 @@ use mailrook_store_api::{
         SETTING_POSTMASTER, meta_list,
     },
 };
-use mailrook_subaddress::{delimiters_in, is_freed};
 use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
 
 use super::address_in_all_domains;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_disablement::Disablement;
+use mailrook_directory::disablement::Disablement;
 use mailrook_store_api::meta::{AccountRecord, RecipientResolution};
 use mailrook_types::{Address, Domain, Feature};
 use tokio::time::timeout;

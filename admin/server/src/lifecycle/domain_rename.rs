@@ -6,9 +6,9 @@ use std::collections::HashSet;
 
 use mailrook_account_sync::AddressGuard;
 use mailrook_admin_api::{DomainRecordCounts, DomainRenamePlan, DomainRenameProgress};
-use mailrook_domains::site_domain::default_aliases;
+use mailrook_directory::site_domain::default_aliases;
 use mailrook_namespaces::BindingWindow;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
 use mailrook_store_api::{
     DirectoryCalls,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_former_addresses::FormerIndex;
-use mailrook_policies as policies;
+use mailrook_directory::former_addresses::FormerIndex;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
 use mailrook_sender::SenderRelay;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::{Address, Domain, Timestamp};
 

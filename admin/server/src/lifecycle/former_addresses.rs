@@ -1,7 +1,7 @@
 //! Records and releases the addresses from which accounts were renamed.
 
-use mailrook_former_addresses::FormerAddress;
-use mailrook_policies::{self as policies, Policy, Stored};
+use mailrook_directory::former_addresses::FormerAddress;
+use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{StoreError, meta::PolicyChange};
 use mailrook_types::{Address, Feature};
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mailrook_namespaces::{NamespacePolicy, NamespaceView};
-use mailrook_policies as policies;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
 use mailrook_sender::{RelayedSender, SenderRelay};
+use mailrook_shared_state::policies;
 use mailrook_sharing::guest_access::parse_shared_name;
 use mailrook_store_api::{
     DirectoryCalls, StoreError,

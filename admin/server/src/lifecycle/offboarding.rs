@@ -9,7 +9,7 @@ use mailrook_admin_api::{
 };
 use mailrook_auth::{REVOCATION_DELAY_MAX, has_second_factor, turn_off_second_factor};
 use mailrook_net::SessionEndMessage;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::{ShareAudience, SharingOwners, delegation::AccountShares};
 use mailrook_sieve_store::{Forwarding, Vacation};
 use mailrook_store_api::{

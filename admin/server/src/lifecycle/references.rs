@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use mailrook_auth::{AccountBindings, BoundSetting};
-use mailrook_policies as policies;
-use mailrook_restored_accounts::linked_ids;
+use mailrook_directory::restored::linked_ids;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
 use mailrook_sender::{RelayedSender, SenderRelay};
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::address_of;
 use mailrook_store_api::{
     meta::{PolicyKey, PolicyKind, PolicySelection, PolicySubject},

@@ -1,7 +1,7 @@
 //! Kept mail as an administrator sees it. Mail that only a legal hold preserves is the site role's.
 
 use mailrook_admin_api::{KeptMessageInfo, KeptMessageKind};
-use mailrook_retention::RetentionPolicy;
+use mailrook_limits::retention::RetentionPolicy;
 use mailrook_store_api::{
     MailstoreCalls, StoreError,
     meta::AccountRecord,

@@ -6,12 +6,12 @@ use std::{collections::HashSet, ops::ControlFlow, sync::Arc, time::Duration};
 use mailrook_admin_api::{
     FoundMessage, KeptMessageInfo, MailboxLocation, MessageCursor, MessagePage, UnsearchedMail,
 };
-use mailrook_call_context::with_busy_wait_limit;
+use mailrook_limits::retention::complete_purge;
 use mailrook_message_scan::{
     MessageScan, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict,
 };
 use mailrook_mime::decode_header;
-use mailrook_retention::complete_purge;
+use mailrook_store_api::call_context::with_busy_wait_limit;
 use mailrook_store_api::{StoreError, meta::AccountRecord, shard::KEPT_MAILBOX_ID};
 use mailrook_types::{
     AccountId, Envelope, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures::future::try_join_all;
-use mailrook_restored_accounts::current_account;
+use mailrook_directory::restored::current_account;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shard::{DeliveryJobInfo, HoldOwner, JobHold},

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_admin_api::QueuedJobName;
-use mailrook_domains::site_domain::SiteDomain;
+use mailrook_directory::site_domain::SiteDomain;
 use mailrook_mime::encode_quoted_printable;
 use mailrook_store_api::{
     OutgoingMessage, PreparedMessage, StoreError,

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_domains::site_domain::{SiteDomain, SiteDomainOrigin};
+use mailrook_directory::site_domain::{SiteDomain, SiteDomainOrigin};
 use mailrook_sender::awaits_postmaster;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError, meta::RecipientResolution,

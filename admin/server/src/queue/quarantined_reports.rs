@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_admin_api::QueuedMessageName;
-use mailrook_policies::Policy;
+use mailrook_shared_state::policies::Policy;
 use mailrook_smtp_server::{Journal, is_journal_report};
 use mailrook_store_api::{
     StoreError,

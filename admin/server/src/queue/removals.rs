@@ -4,7 +4,7 @@
 //! suspension defers would be sent, once nothing links it to a suspended domain.
 
 use mailrook_admin_api::{AdminRequest, LifecycleRequest, QueuedJobName};
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_sender::{awaits_postmaster, is_sent_for, retain_outbound};
 use mailrook_store_api::{
     StoreError,

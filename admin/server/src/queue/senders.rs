@@ -6,11 +6,11 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use mailrook_admin_api::{QueueSenders, SenderBacklog};
+use mailrook_directory::subaddress::subaddress_owners;
 use mailrook_store_api::{
     AccountDirectory, MailQueue,
     shard::{DeliveryJobId, DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
 };
-use mailrook_subaddress::subaddress_owners;
 use mailrook_types::{AccountId, Address, RecipientDelimiters, ShardId, Timestamp};
 use tokio::time::Instant;
 

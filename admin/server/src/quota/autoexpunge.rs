@@ -5,8 +5,8 @@ use std::collections::HashMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AutoexpungeInfo, LimitSetting, QuotaReply};
-use mailrook_policies::{self as policies, Stored};
-use mailrook_retention::{Autoexpunge, RetentionPolicy, age, expiry_clock::ExpiryClock};
+use mailrook_limits::retention::{Autoexpunge, RetentionPolicy, age, expiry_clock::ExpiryClock};
+use mailrook_shared_state::policies::{self as policies, Stored};
 use mailrook_store_api::{
     MailstoreCalls,
     meta::{AccountRecord, PolicySubject},

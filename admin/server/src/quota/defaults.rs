@@ -6,8 +6,8 @@ use mailrook_admin_api::{
     AdminReply, DefaultQuotaInfo, EffectiveLimit, EffectiveQuota, LimitSetting, QUOTA_UNLIMITED,
     QuotaReply, QuotaSource,
 };
-use mailrook_policies as policies;
-use mailrook_quota::{DefaultQuota, QuotaDefaults, UNLIMITED, finite};
+use mailrook_limits::quota::{DefaultQuota, QuotaDefaults, UNLIMITED, finite};
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::Domain;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{ExpiringMail, LimitSetting, QuotaReply};
-use mailrook_policies as policies;
-use mailrook_retention::{Autoexpunge, expiry_clock::ExpiryClock};
+use mailrook_limits::retention::{Autoexpunge, expiry_clock::ExpiryClock};
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{Address, Domain, Timestamp, Uid, UidSet};
 

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_shared_state::{Codec, Table, table_ids::EXPIRY_STARTS};
-use mailrook_special_use::SpecialUseChange;
 use mailrook_store_api::{SharedTables, shard::MailboxInfo};
 use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use mailrook_limits::retention::{RetentionPolicy, apply_retention};
 use mailrook_recovery_state::has_unmerged_history;
-use mailrook_retention::{RetentionPolicy, apply_retention};
 use mailrook_store_api::{
     MailstoreCalls,
     meta::AccountRecord,

@@ -2,8 +2,8 @@
 //!
 //! A shard may keep mail after the setting is gone, so the settings cannot tell.
 
-use mailrook_policies as policies;
-use mailrook_retention::Autoexpunge;
+use mailrook_limits::retention::Autoexpunge;
+use mailrook_shared_state::policies;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,

@@ -19,7 +19,7 @@ mod visit;
 mod warnings;
 
 use mailrook_admin_api::{AdminReply, LimitSetting, QuotaRequest};
-use mailrook_policies::{self as policies, Policy};
+use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject};
 use mailrook_types::{Domain, Timestamp};
 

@@ -9,9 +9,11 @@ use std::{collections::HashSet, sync::atomic::Ordering, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_policies::PolicyCache;
+use mailrook_limits::retention::{
+    Autoexpunge, LegalHold, RetentionPolicy, expiry_clock::ExpiryClock,
+};
 use mailrook_recovery_state::has_unmerged_history;
-use mailrook_retention::{Autoexpunge, LegalHold, RetentionPolicy, expiry_clock::ExpiryClock};
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
 use mailrook_store_api::{
     SharedTables,

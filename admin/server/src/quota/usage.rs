@@ -7,9 +7,9 @@ use std::{
 
 use futures::{StreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{AccountUsage, AccountWithUsage, QuotaReply};
-use mailrook_display_name::DisplayName;
-use mailrook_domains::domain_controls::is_suspended;
-use mailrook_quota::{QuotaDefaults, effective_limit};
+use mailrook_directory::display_name::DisplayName;
+use mailrook_directory::domain_controls::is_suspended;
+use mailrook_limits::quota::{QuotaDefaults, effective_limit};
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{AccountAdminOperation, AccountOperation, CommandRefusal, QuotaLimit, QuotaUsage},

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mailrook_admin_api::RESTORE_STAGING_PREFIX;
-use mailrook_retention::{RetentionPolicy, expiry_clock::ExpiryClock};
+use mailrook_limits::retention::{RetentionPolicy, expiry_clock::ExpiryClock};
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{QuotaLimit, RetentionState},

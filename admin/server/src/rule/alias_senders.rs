@@ -3,9 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{AliasInfo, RuleReply};
-use mailrook_domains::site_domain::default_aliases;
-use mailrook_policies::{self as policies, Policy, Stored};
+use mailrook_directory::site_domain::default_aliases;
 use mailrook_rules::{AliasSenders, MailboxPattern, NestedSenders};
+use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::meta::{MetaRefusal, PolicyKey, PolicySubject};
 use mailrook_types::Address;
 

@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 
 use mailrook_admin_api::{RuleReply, RuleTestDestination, RuleTestMatch, RuleTestMessage};
-use mailrook_former_addresses::FormerIndex;
-use mailrook_policies as policies;
+use mailrook_directory::former_addresses::FormerIndex;
+use mailrook_directory::subaddress::{canonical_recipient, subaddress_owner, subaddress_owners};
 use mailrook_rules::{
     AliasAccess, AliasPaths, AliasRestrictions, AliasSender, Destination, Envelope,
     FormerRecipients, RuleIndex, RuleMatch, RuleMatcher, SenderProof,
 };
+use mailrook_shared_state::policies;
 use mailrook_smtp_server::header_authors;
 use mailrook_store_api::meta::RecipientResolution;
-use mailrook_subaddress::{canonical_recipient, subaddress_owner, subaddress_owners};
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 
 use super::info::{ScopeNames, rule_info};

@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use mailrook_admin_api::{
     AdminReply, NewRule, RuleChange, RuleInfo, RuleReply, RuleRequest, RuleScope,
 };
-use mailrook_policies::{self as policies, Stored};
 use mailrook_rules::{Action, Origin, Rule, forget_hits, read_hits};
+use mailrook_shared_state::policies::{self as policies, Stored};
 use mailrook_store_api::meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicySubject};
 use mailrook_types::{Feature, Timestamp};
 

@@ -2,8 +2,8 @@
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, HoldInfo, SendingReply, Severity, Subsystem};
-use mailrook_policies as policies;
 use mailrook_sender::{HoldCause, HoldRecord, SendingHold};
+use mailrook_shared_state::policies;
 use mailrook_store_api::{AccountDirectory, StoreError, meta::PolicySubject};
 use mailrook_types::{Address, Timestamp};
 

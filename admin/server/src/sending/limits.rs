@@ -3,10 +3,10 @@
 use mailrook_admin_api::{
     LimitChange, LimitInfo, OwnerLimits, PerLimit, ScriptOwner, SendingReply,
 };
-use mailrook_policies as policies;
 use mailrook_sender::{
     CountedUnit, CounterName, HoldRecord, LimitIndex, LimitOverrides, SendingLimit,
 };
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Domain, Timestamp};
 

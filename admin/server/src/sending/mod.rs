@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use futures::future::try_join_all;
 use mailrook_admin_api::{AdminReply, SendingRequest};
-use mailrook_policies::{self as policies, Stored};
+use mailrook_shared_state::policies::{self as policies, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{MetaRefusal, PolicyChange, PolicySubject},

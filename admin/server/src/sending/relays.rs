@@ -1,8 +1,8 @@
 //! Sets, removes and lists relay hosts by sender.
 
 use mailrook_admin_api::{RelayInfo, RelayLogin, RelaySender, RelayTlsPolicy, SendingReply};
-use mailrook_policies as policies;
 use mailrook_sender::{RelayCredentials, RelayTls, RelayedSender, SenderRelay};
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{MetaRefusal, RecipientResolution};
 use mailrook_types::Domain;
 

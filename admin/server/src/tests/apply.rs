@@ -2,10 +2,10 @@
 
 use mailrook_account_sync::Link;
 use mailrook_admin_api::{AdminRequest, ApplyPlan, ApplyStep};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::{Address, Feature};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};
 
 use super::{Server, start};

@@ -1,7 +1,7 @@
 //! Recipient delimiters other than `+`.
 
+use mailrook_directory::subaddress::canonical_recipient;
 use mailrook_store_api::meta::RecipientResolution;
-use mailrook_subaddress::canonical_recipient;
 use mailrook_types::Address;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Domain renames, account renames and offboarding.
 
-use mailrook_restored_accounts as restored_accounts;
+use mailrook_directory::restored as restored_accounts;
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage,
@@ -424,7 +424,7 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
 async fn ldap_guard_sweeps_only_during_an_upgrade() {
     use mailrook_account_sync::AddressGuard;
     use mailrook_namespaces::ScriptNames;
-    use mailrook_policies as policies;
+    use mailrook_shared_state::policies;
 
     let server = server_with_users().await;
     let (directory, sieve) = (&*server.handler.directory, &server.handler.sieve);

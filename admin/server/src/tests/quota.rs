@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{AdminRequest, Severity};
 use mailrook_net::BlockingPool;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_shared_state::table_ids::QUOTA_WARNINGS;
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, PreparedMessage, SharedTables,

@@ -5,8 +5,8 @@ use mailrook_admin_api::{
     RestoreReply, RestoreStep, RestoredPolicy, RestoredSetting, RestoredSubject, Secret,
     restore_calls,
 };
-use mailrook_disablement::Disablement;
-use mailrook_restored_accounts::current_account;
+use mailrook_directory::disablement::Disablement;
+use mailrook_directory::restored::current_account;
 use mailrook_store_api::{
     AccountDirectory as _, MailstoreCalls as _, PreparedMessage,
     meta::PolicyKind,
@@ -401,7 +401,7 @@ async fn script_binding_from_another_cluster_finds_the_restored_account() {
     let (user, created) = (Address::parse(USER).unwrap(), Timestamp(1));
     let id = server.twin.account_by_address(&user).await.unwrap().unwrap().id;
     let foreign = mailrook_types::AccountId(id.0 + 100);
-    let bound = || mailrook_restored_accounts::bound_account(&server.twin, (foreign, created));
+    let bound = || mailrook_directory::restored::bound_account(&server.twin, (foreign, created));
     assert!(bound().await.unwrap().is_none());
     let origin = mailrook_admin_api::restore_origin(foreign, created);
     step(&server, RestoreStep::MarkRestored { origin }).await;

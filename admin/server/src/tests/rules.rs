@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use mailrook_net::BlockingPool;
-use mailrook_policies as policies;
 use mailrook_rules::Rule;
+use mailrook_shared_state::policies;
 use mailrook_types::Timestamp;
 use serde_json::{Value, json};
 

@@ -1,10 +1,10 @@
 //! Header of an age file, which contains the file key encrypted for each recipient.
 
-use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-use ring::{
+use aws_lc_rs::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey},
     hkdf, hmac,
 };
+use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 use zeroize::Zeroizing;
 

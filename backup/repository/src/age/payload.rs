@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ring::aead::{Aad, LessSafeKey, Nonce};
+use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce};
 
 use super::{AgeError, Recipient, header::new_header};
 

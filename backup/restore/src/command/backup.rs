@@ -18,7 +18,7 @@ use mailrook_backup::{
 };
 use mailrook_backup_service::{SettingsError, configured_access};
 use mailrook_config::BackupConfig;
-use mailrook_privileges::sync_directory_entry;
+use mailrook_net::privileges::sync_directory_entry;
 use mailrook_types::{ShardId, Timestamp};
 use serde_json::json;
 use zeroize::Zeroizing;

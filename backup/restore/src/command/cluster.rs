@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
+use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity, NextSite};
 use mailrook_cluster::{DataDirImport, Node, RestoredPart, import_folder};
 use mailrook_config::{Config, ConfigError, ConfigSource};
 use mailrook_control::NodeCredentialFiles;
 use mailrook_recovery_state::AbandonedHistory;
-use mailrook_site_settings::StoredSettings;
 use mailrook_store_api::meta::{SETTING_ABANDONED_HISTORIES, meta_query};
 use mailrook_types::{NodeRole, ShardId, Timestamp};
 use serde_json::json;

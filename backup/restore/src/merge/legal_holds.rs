@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use mailrook_admin_api::{LegalHoldRequest, LegalHoldScope};
-use mailrook_retention::{LegalHold, RetentionPolicy};
+use mailrook_limits::retention::{LegalHold, RetentionPolicy};
 use mailrook_store_api::meta::{
     AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list,
 };

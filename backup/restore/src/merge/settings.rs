@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use mailrook_admin_api::SettingsRequest;
+use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_config::SiteSettings;
-use mailrook_site_settings::StoredSettings;
 use mailrook_store_api::meta::meta_query;
 use toml::Value;
 

@@ -8,8 +8,8 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{ColdShardStatus, ColdStatus, Finding, Severity, Subsystem};
 use mailrook_admin_host::{AdminError, ColdHost};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_config::Config;
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::{AccountDirectory as _, DirectoryCalls as _, Mailstore, meta::meta_query};
 use mailrook_tiering::TierReport;
 use mailrook_types::{Domain, Feature, FeatureDisabled, ShardId, Timestamp};

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::BackupStatus;
+use mailrook_admin_types::metrics::MetricsPage;
 use mailrook_backup::exact_time;
-use mailrook_metrics::MetricsPage;
 use mailrook_recovery_state::RepositoryCheck;
 use mailrook_types::Timestamp;
 

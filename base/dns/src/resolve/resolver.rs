@@ -17,7 +17,7 @@ use hickory_proto::{
     op::{DnsRequest, DnsRequestOptions, Message, Query, ResponseCode},
     rr::{Name, RData, Record, RecordType},
 };
-use mailrook_sizing::MemoryShare;
+use mailrook_budget::sizing::MemoryShare;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::time::timeout;

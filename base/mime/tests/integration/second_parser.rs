@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use mail_parser::{Address, Message, MessageParser, MimeHeaders, PartType};
+use mail_parser::{AddressList, Mailbox, MessageParser, MessagePart, MessageRef, PartKind};
 use mailrook_mime::{
     body_range, decode_header, decode_part_text, decode_transfer, parse_date, parse_structure,
     slice_range,
@@ -205,27 +205,21 @@ fn our_addresses(list: &[HeaderAddress]) -> Vec<String> {
     shown.collect()
 }
 
-fn their_addresses(list: Option<&Address<'_>>) -> Vec<String> {
-    let one = |address: &mail_parser::Addr<'_>| {
-        let name = address.name.as_deref().unwrap_or_default();
-        format!("{name} <{}>", address.address.as_deref().unwrap_or_default())
+fn their_addresses(list: Option<AddressList<'_>>) -> Vec<String> {
+    let one = |mailbox: Mailbox<'_>| {
+        let name = mailbox.name().unwrap_or_default();
+        format!("{name} <{}>", mailbox.address().unwrap_or_default())
     };
-    match list {
-        None => Vec::new(),
-        Some(Address::List(list)) => list.iter().map(one).collect(),
-        Some(Address::Group(groups)) => {
-            let mut shown = Vec::new();
-            for group in groups {
-                shown.extend(group.name.as_ref().map(|name| format!("{name}:")));
-                shown.extend(group.addresses.iter().map(one));
-                shown.extend(group.name.as_ref().map(|_| ";".to_owned()));
-            }
-            shown
-        }
+    let mut shown = Vec::new();
+    for (name, mailboxes) in list.iter().flat_map(AddressList::groups) {
+        shown.extend(name.map(|name| format!("{name}:")));
+        shown.extend(mailboxes.map(one));
+        shown.extend(name.map(|_| ";".to_owned()));
     }
+    shown
 }
 
-fn compare_envelopes(ours: &Envelope, theirs: &Message<'_>) {
+fn compare_envelopes(ours: &Envelope, theirs: MessageRef<'_>) {
     assert_eq!(our_addresses(&ours.from), their_addresses(theirs.from()));
     assert_eq!(our_addresses(&ours.to), their_addresses(theirs.to()));
     let subject = decode_header(ours.subject.as_deref().unwrap_or_default());
@@ -234,32 +228,34 @@ fn compare_envelopes(ours: &Envelope, theirs: &Message<'_>) {
     assert_eq!(date, theirs.date().map(|date| date.to_timestamp()));
 }
 
-fn compare_parts(raw: &[u8], ours: &BodyPart, message: &Message<'_>, id: u32) {
-    let theirs = message.part(id).unwrap();
+fn compare_parts(raw: &[u8], ours: &BodyPart, theirs: MessagePart<'_>) {
     let kind = format!("{}/{}", ours.fields.media_type, ours.fields.media_subtype);
     let their_kind = theirs.content_type().unwrap();
-    let their_kind = format!("{}/{}", their_kind.c_type, their_kind.c_subtype.as_deref().unwrap());
+    let their_kind = format!("{}/{}", their_kind.ctype(), their_kind.subtype().unwrap());
     assert!(kind.eq_ignore_ascii_case(&their_kind), "{kind} {their_kind}");
-    assert_eq!((ours.header_start, ours.body_start), (theirs.offset_header, theirs.offset_body));
+    assert_eq!(
+        (ours.header_start, ours.body_start),
+        (theirs.offset_header(), theirs.offset_body())
+    );
     let body = slice_range(raw, body_range(ours));
-    match (&ours.content, &theirs.body) {
-        (PartContent::Multipart(multipart), PartType::Multipart(ids)) => {
-            assert_eq!(multipart.parts.len(), ids.len());
-            for (part, id) in multipart.parts.iter().zip(ids) {
-                compare_parts(raw, part, message, *id);
+    match (&ours.content, theirs.kind()) {
+        (PartContent::Multipart(multipart), PartKind::Multipart) => {
+            assert_eq!(multipart.parts.len(), theirs.children().count());
+            for (part, child) in multipart.parts.iter().zip(theirs.children()) {
+                compare_parts(raw, part, child);
             }
         }
-        (PartContent::Message { envelope, body, .. }, PartType::Message(inner)) => {
+        (PartContent::Message { envelope, body, .. }, PartKind::Message(inner)) => {
             compare_envelopes(envelope, inner);
-            compare_parts(raw, body, inner, 0);
+            compare_parts(raw, body, inner.root_part());
         }
-        (PartContent::Text(_), PartType::Text(text) | PartType::Html(text)) => {
-            assert_eq!(ours.body_end, theirs.offset_end);
-            assert_eq!(decode_part_text(raw, ours, usize::MAX), *text);
+        (PartContent::Text(_), PartKind::Text | PartKind::Html) => {
+            assert_eq!(ours.body_end, theirs.offset_end());
+            assert_eq!(decode_part_text(raw, ours, usize::MAX), theirs.text().unwrap());
         }
-        (PartContent::Basic, PartType::Binary(bytes) | PartType::InlineBinary(bytes)) => {
-            assert_eq!(ours.body_end, theirs.offset_end);
-            assert_eq!(decode_transfer(&ours.fields.encoding, body).unwrap(), **bytes);
+        (PartContent::Basic, PartKind::Binary | PartKind::InlineBinary) => {
+            assert_eq!(ours.body_end, theirs.offset_end());
+            assert_eq!(decode_transfer(&ours.fields.encoding, body).unwrap(), *theirs.decoded());
         }
         (ours, theirs) => panic!("{ours:?} is not {theirs:?}"),
     }
@@ -273,20 +269,16 @@ fn both_parsers_read_the_same() {
         mail.write(&mut 0, &mut raw);
         let (envelope, root) = parse_structure(&raw);
         let theirs = MessageParser::default().parse(&raw).unwrap();
-        compare_envelopes(&envelope, &theirs);
-        compare_parts(&raw, &root, &theirs, 0);
+        compare_envelopes(&envelope, theirs.root());
+        compare_parts(&raw, &root, theirs.root().root_part());
         Ok(())
     });
     compared.unwrap();
 }
 
-/// The reasons in docs/design/code.md for not using these functions. If one no longer holds, reconsider.
+/// The reason in docs/design/code.md for not using this function. If it no longer holds, reconsider.
 #[test]
-fn mail_parser_differs_on_html_and_thread_subjects() {
-    use mail_parser::{decoders::html::html_to_text, parsers::fields::thread::thread_name};
-
-    assert_eq!(html_to_text("<div>one</div><div>two</div>"), "onetwo");
-    assert!(html_to_text("<a title='x > y'>z</a>").contains('y'));
-    assert_eq!(thread_name("SV: plan"), "plan");
+fn mail_parser_differs_on_thread_subjects() {
+    assert_eq!(mail_parser::thread_name("SV: plan"), "plan");
     assert_eq!(mailrook_mime::extract_base_subject(b"SV: plan").text, "SV: plan");
 }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rustls::{
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, UnixTime},
 };
 use sha2::{Digest, Sha256, Sha384, Sha512};
@@ -27,7 +27,7 @@ pub(super) fn validity(leaf: &CertificateDer<'_>) -> Option<(Duration, Duration)
     // The validity period is checked before the chain, and the error contains the violated bound.
     let checked_at = |time| {
         certificate.verify_for_usage(
-            ring::default_provider().signature_verification_algorithms.all,
+            aws_lc_rs::default_provider().signature_verification_algorithms.all,
             &[],
             &[],
             UnixTime::since_unix_epoch(time),

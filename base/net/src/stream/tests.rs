@@ -2,7 +2,7 @@ use std::{sync::Arc, time::Duration};
 
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, ServerName, pem::PemObject},
 };
 use tokio::{
@@ -87,7 +87,7 @@ async fn tls_1_2_binds_to_the_certificate_alone() {
     let pem = certificate_for(&["mail.example.test"]);
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(&pem.chain).unwrap()).unwrap();
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
         .with_root_certificates(roots)

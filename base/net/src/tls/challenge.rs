@@ -4,7 +4,7 @@ use std::{future::Future, io, pin::Pin, sync::Arc};
 
 use rustls::{
     ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{ClientHello, NoServerSessionStorage, ResolvesServerCert},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -41,7 +41,7 @@ pub(super) async fn config(
     let certificate = certificate
         .ok_or_else(|| io::Error::other("no ACME challenge is pending for this name"))?;
     let resolver: Arc<dyn ResolvesServerCert> = Arc::new(certified_key(&certificate)?);
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()
@@ -56,7 +56,7 @@ pub(super) async fn config(
 fn certified_key(certificate: &CertificatePem) -> io::Result<SingleCertAndKey> {
     let chain = CertificateDer::pem_slice_iter(&certificate.chain).collect::<Result<_, _>>();
     let key = PrivateKeyDer::from_pem_slice(&certificate.key).map_err(io::Error::other)?;
-    let key = ring::sign::any_supported_type(&key).map_err(io::Error::other)?;
+    let key = aws_lc_rs::sign::any_supported_type(&key).map_err(io::Error::other)?;
     let chain = chain.map_err(io::Error::other)?;
     Ok(SingleCertAndKey::from(CertifiedKey::new(chain, key)))
 }

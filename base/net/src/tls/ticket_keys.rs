@@ -15,11 +15,11 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use parking_lot::RwLock;
-use ring::{
+use aws_lc_rs::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     rand::{SecureRandom, SystemRandom},
 };
+use parking_lot::RwLock;
 use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 use zeroize::Zeroizing;

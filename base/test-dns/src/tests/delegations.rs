@@ -33,7 +33,7 @@ fn nsec3_chain(names: &[(&str, &[RecordType])], opt_out: bool) -> Vec<Record> {
     let next = hashed.iter().cycle().skip(1);
     let records = hashed.iter().zip(next).map(|((hash, types), (next, _))| {
         let types = types.iter().copied();
-        let nsec3 = NSEC3::new(algorithm, opt_out, 0, Vec::new(), next.clone(), types);
+        let nsec3 = NSEC3::try_new(algorithm, opt_out, 0, Vec::new(), next.clone(), types).unwrap();
         let owner = name(&BASE32_DNSSEC.encode(hash));
         Record::from_rdata(owner, TTL, RData::DNSSEC(DNSSECRData::NSEC3(nsec3)))
     });

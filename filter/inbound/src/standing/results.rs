@@ -1,7 +1,7 @@
 //! Reads back the `Authentication-Results` field (RFC 8601) that this site wrote.
 
 use mailrook_dns::DnsName;
-use mailrook_filter_api::STATUS_FIELD;
+use mailrook_hooks::smtp_filter::STATUS_FIELD;
 use mailrook_mailauth::organisational_domain;
 use mailrook_mime::parse_header_fields;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use mailrook_bayes::{TrainingVerdict, VerdictSink, VerdictSource};
-use mailrook_filter_api::STATUS_FIELD;
+use mailrook_hooks::smtp_filter::STATUS_FIELD;
 use mailrook_mime::parse_header_fields;
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, TrainingLabel};

@@ -2,8 +2,8 @@
 
 use mailrook_config::{GreylistScopeConfig, SpamScoreConfig};
 use mailrook_dns::resolve::{LookupError, QueryType, RecordData};
-use mailrook_policies as policies;
 use mailrook_rules::{Action, AliasSenders, Conditions, MailboxPattern, Rule};
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{MetaCommand, NewAccount, PolicyKey, PolicyKind, PolicySubject},

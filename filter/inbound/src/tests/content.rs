@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use mailrook_config::GreylistScopeConfig;
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_dns::DnsName;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{MetaCommand, NewAccount},

@@ -3,8 +3,8 @@
 use mailrook_config::{
     DmarcEnforcementConfig, GreylistScopeConfig, HookMailSource, SpamScoreConfig,
 };
-use mailrook_policies as policies;
 use mailrook_rules::{Action, AliasSenders, ClientPattern, Conditions, MailboxPattern};
+use mailrook_shared_state::policies;
 use mailrook_smtp_server::SmtpServiceKind;
 use mailrook_store_api::{
     MailQueue,

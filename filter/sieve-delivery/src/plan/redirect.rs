@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_mime::{HeaderField, parse_header_fields};
 use mailrook_rules::{AliasAccess, AliasSender};
 use mailrook_sieve::{Action, ActionKind};

@@ -2,8 +2,8 @@
 //!
 //! Only actions with a remote recipient come here, so an ordinary delivery reads nothing.
 
-use mailrook_disablement::Disablement;
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::disablement::Disablement;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_sieve::Action;
 use mailrook_sieve_mail::Setting;
 use mailrook_store_api::{StoreError, meta::RecipientResolution};

@@ -1,7 +1,7 @@
 //! Context that delivery gives to scripts: time zone, spam score and display name.
 
-use mailrook_display_name::DisplayName;
-use mailrook_policies as policies;
+use mailrook_directory::display_name::DisplayName;
+use mailrook_shared_state::policies;
 use mailrook_sieve::Tz;
 use mailrook_sieve_store::SieveConfig;
 use mailrook_store_api::{

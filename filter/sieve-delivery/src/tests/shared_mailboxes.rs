@@ -5,7 +5,7 @@ use std::time::Duration;
 use mailrook_namespaces::{
     BindingWindow, NamespaceCache, NamespaceLayout, NamespacePolicy, ScriptNames,
 };
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sieve_store::{ScriptRef, SieveError};
 use mailrook_store_api::{
     AccountDirectory, MailstoreCalls, StoreError,

@@ -1,8 +1,8 @@
 //! Scripts of disabled accounts and of suspended domains.
 
-use mailrook_disablement::{DisabledBy, Disablement};
-use mailrook_domains::domain_controls::DomainSuspension;
-use mailrook_policies as policies;
+use mailrook_directory::disablement::{DisabledBy, Disablement};
+use mailrook_directory::domain_controls::DomainSuspension;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{MetaCommand, PolicyChange},

@@ -15,13 +15,13 @@ mod staleness;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use mailrook_bayes::UserMailAction;
-use mailrook_call_context::StaleReads;
 use mailrook_imap_proto::{
     command::{FetchCommand, FetchItem, SectionText},
     response::ImapResponseCode,
     writer::{FetchResponseWriter, ImapResponseWriter, ImapRevision},
 };
 use mailrook_read_ahead::BodyReadAhead;
+use mailrook_store_api::call_context::StaleReads;
 use mailrook_store_api::{
     Mailstore, StoreError,
     shard::{MessageDetail, MessageIndexEntry, StoreFlagsResult, account_operation},

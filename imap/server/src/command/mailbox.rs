@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::{ImapResponseCode, ObjectId, ResponseStatus};
-use mailrook_special_use::SpecialUseChange;
+use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_store_api::shard::{
     AccountOperation, AccountOperationReply, MailboxRef, NewMailbox, account_operation,
 };

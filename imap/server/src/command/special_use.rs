@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::ImapResponseCode;
-use mailrook_special_use::SpecialUseChange;
+use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_store_api::shard::{AccountOperation, Annotation, MailboxInfo, SERVER_MAILBOX_ID};
 use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, ModSeq, SpecialUse};
 

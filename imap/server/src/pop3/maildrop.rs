@@ -5,9 +5,9 @@
 
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_imap_proto::pop3::Pop3ResponseCode;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     StoreError,
     shard::{AccountOperation, MailboxStatus, Uidl},

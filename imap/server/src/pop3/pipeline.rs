@@ -7,9 +7,9 @@
 
 use std::{num::NonZeroU32, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
-use mailrook_call_context::{SharedBarrier, StaleReads};
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
 use mailrook_read_ahead::BodyReadAhead;
+use mailrook_store_api::call_context::{SharedBarrier, StaleReads};
 use mailrook_store_api::{
     ATTACHMENT_LEN_MIN, ParsedMessageDetail, StoreError,
     shard::{BodyChunk, MessageDetail},

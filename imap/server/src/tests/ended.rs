@@ -11,11 +11,11 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::FutureExt;
-use mailrook_call_context::current_stall_observer;
 use mailrook_net::{
     SESSION_END_TIMEOUT, SessionEndMessage, SessionEntry, StallReporter, StalledCommand,
 };
 use mailrook_sasl::{ChannelBindings, Mechanism, SaslClient};
+use mailrook_store_api::call_context::current_stall_observer;
 use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use mailrook_account_sync::service::add_status_metrics;
 use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
+use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_health::{
     EvictedAccounts, HistoryHealth, LoginHealth, OverloadHealth, QueueOverviewCache,
     UnfreedMailHealth,
 };
-use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_migrate_service::add_summary_metrics;
 use tokio::{
     sync::Mutex,

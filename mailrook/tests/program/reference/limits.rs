@@ -43,7 +43,7 @@ store/meta/src/tables/delegation.rs
     GROUPS_MAX groups that grant rights to one user
 store/meta/src/state_machine/credentials.rs
     CREDENTIALS_MAX passwords per account
-accounts/display-name/src/lib.rs
+accounts/directory/src/display_name.rs
     DISPLAY_NAME_BYTES_MAX bytes per display name
 store/meta/src/policy.rs
     POLICIES_MAX display names, besides those from LDAP

@@ -1,7 +1,7 @@
 //! Aliases and send-as rights.
 
 use mailrook_types::Address;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 

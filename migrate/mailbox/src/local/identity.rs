@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_restored_accounts::current_account;
+use mailrook_directory::restored::current_account;
 use mailrook_types::{AccountId, Address, Timestamp};
 
 use super::LocalAccount;

@@ -19,7 +19,7 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{AccountId, Address, Timestamp};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -8,7 +8,7 @@ use mailrook_imap_client::{ImapClient, StoreMode};
 use mailrook_store_api::shard::{AccountOperation, MailboxRef, NewMailbox};
 use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};
 use mailrook_types::{FlagUpdate, Flags, SystemFlags};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::rig::*;
 use crate::{AccountSync, RETAINED, SyncError, SyncReport, retention::RETURNED};

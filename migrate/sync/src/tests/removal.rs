@@ -6,7 +6,7 @@ use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
 use mailrook_test_providers::MockServer;
 use mailrook_tests::old_server::OldServer as Server;
 use mailrook_types::Address;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     providers::{add, assert_holds, rig},

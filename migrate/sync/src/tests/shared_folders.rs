@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt};
 
 use mailrook_migrate_mailbox::Grantee;
 use mailrook_namespaces::{NamespaceLayout, NamespacePolicy};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sieve_store::ScriptRef;
 use mailrook_store_api::{
     DirectoryCalls,

@@ -1,11 +1,11 @@
 //! Public keys in the DNS (RFC 6376 §3.6).
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_dns::{DnsName, resolve::QueryType};
-use ring::{
+use aws_lc_rs::{
     digest::{SHA256, digest},
     signature::{ED25519, RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey},
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_dns::{DnsName, resolve::QueryType};
 
 use super::{DkimVerificationError, SigningIdentity};
 use crate::{

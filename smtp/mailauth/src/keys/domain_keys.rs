@@ -9,8 +9,8 @@
 //! propagated to DNS caches. It then becomes *active*. A *retired* key no longer signs, but its
 //! record stays published for mail still in transit.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use mailrook_types::{Domain, Timestamp};
-use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use zeroize::Zeroizing;
@@ -118,7 +118,7 @@ impl DomainDkimKeys {
             return None;
         }
         let stored = StoredKeys::V1 { domain: self.domain.clone(), keys: self.keys.clone() };
-        let octets = postcard::to_stdvec(&stored);
+        let octets = postcard::to_vec(&stored);
         Some(Zeroizing::new(octets.expect("keys are plain data")))
     }
 

@@ -1,8 +1,8 @@
 //! Private keys as other signers store them: PKCS #1 or PKCS #8, in PEM (RFC 7468) or bare Base64,
 //! and the raw Ed25519 keys of rspamd and dkimpy.
 
+use aws_lc_rs::signature::{Ed25519KeyPair, RsaKeyPair};
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-use ring::signature::{Ed25519KeyPair, RsaKeyPair};
 use rsa::{
     pkcs1::DecodeRsaPrivateKey,
     pkcs8::{DecodePrivateKey, EncodePrivateKey},
@@ -71,7 +71,7 @@ fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, &'static str> {
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::STANDARD;
-    use getrandom_rng::SysRng;
+    use getrandom::SysRng;
     use rsa::pkcs1::EncodeRsaPrivateKey;
 
     use super::*;

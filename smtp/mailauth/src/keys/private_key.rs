@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use ring::{
+use aws_lc_rs::{
     digest::{SHA256, digest},
     rand::SystemRandom,
     signature::{Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair},
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
 use rsa::{
     pkcs1::DecodeRsaPublicKey,
     pkcs8::{EncodePrivateKey, EncodePublicKey},
@@ -37,7 +37,7 @@ impl PrivateKey {
         let failed = |_| DkimKeyError::Generation;
         let octets = match algorithm {
             DkimAlgorithm::Rsa => {
-                let key = rsa::PrivateKey::new(&mut getrandom_rng::SysRng, RSA_BITS);
+                let key = rsa::PrivateKey::new(&mut getrandom::SysRng, RSA_BITS);
                 let key = key.map_err(|_| DkimKeyError::Generation)?;
                 let encoded = key.to_pkcs8_der().map_err(|_| DkimKeyError::Generation)?;
                 encoded.as_bytes().to_vec()

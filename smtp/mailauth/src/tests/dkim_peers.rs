@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use mailrook_dns::DnsName;
 use mailrook_mime::parse_header_fields;
 use mailrook_types::{Domain, Timestamp};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value, json};
 
 use super::{peer, resolver};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use mailrook_dns::DnsName;
 use mailrook_types::{Address, ReversePath};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Map, Value, json};
 
 use super::{peer, resolver};

@@ -286,5 +286,5 @@ fn day_key(kind: ReportKind, day: UtcDay, domain: Option<&Domain>) -> Vec<u8> {
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("reports are plain data")
+    postcard::to_vec(value).expect("reports are plain data")
 }

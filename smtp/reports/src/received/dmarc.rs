@@ -86,7 +86,7 @@ fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportErr
                 return Err(ReportError::TooLarge(DEPTH_MAX, "levels of XML elements"));
             }
             Event::Start(tag) => {
-                if stray.is_none() && tag.contains(&b'<') {
+                if stray.is_none() && tag.contains('<') {
                     let cause = format!("a lone \"<\" before byte {}", reader.buffer_position());
                     stray = Some(ReportError::Malformed("XML", cause));
                 }
@@ -107,8 +107,8 @@ fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportErr
                     None => {}
                 }
             }
-            Event::Text(more) => append(&mut text, &String::from_utf8_lossy(&more)),
-            Event::CData(more) => append(&mut text, &String::from_utf8_lossy(&more)),
+            Event::Text(more) => append(&mut text, &more),
+            Event::CData(more) => append(&mut text, &more),
             Event::GeneralRef(reference) => append(&mut text, &resolve(&reference)),
             Event::Eof => {
                 let cause = "the document ends before </feedback>".to_owned();
@@ -119,8 +119,8 @@ fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportErr
     }
 }
 
-fn element_name(name: &[u8]) -> String {
-    String::from_utf8_lossy(&name[..name.len().min(VALUE_BYTES_MAX)]).to_ascii_lowercase()
+fn element_name(name: &str) -> String {
+    name[..name.floor_char_boundary(VALUE_BYTES_MAX)].to_ascii_lowercase()
 }
 
 fn append(text: &mut String, more: &str) {
@@ -134,8 +134,8 @@ fn resolve(reference: &BytesRef<'_>) -> String {
     if let Ok(Some(character)) = reference.resolve_char_ref() {
         return character.to_string();
     }
-    let name = String::from_utf8_lossy(reference);
-    resolve_xml_entity(&name).map_or_else(|| format!("&{name};"), str::to_owned)
+    let name: &str = reference;
+    resolve_xml_entity(name).map_or_else(|| format!("&{name};"), str::to_owned)
 }
 
 /// Fields of a report that have been read so far.

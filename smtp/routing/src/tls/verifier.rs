@@ -20,7 +20,7 @@ use rustls::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime},
 };
 use thiserror::Error as ThisError;
@@ -93,7 +93,7 @@ fn pkix(names: &[DnsName], roots: &Arc<RootCertStore>) -> CertificateTrust {
 }
 
 fn build_config(trust: CertificateTrust) -> Result<Arc<ClientConfig>, Error> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = HostVerifier { trust, provider: Arc::clone(&provider) };
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))
         .with_safe_default_protocol_versions()?

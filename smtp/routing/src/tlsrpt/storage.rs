@@ -17,9 +17,9 @@ use std::{
     time::Duration,
 };
 
+use aws_lc_rs::digest::{SHA256, digest};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use mailrook_dns::DnsName;
-use ring::digest::{SHA256, digest};
 
 use super::{DomainTlsResults, REPORT_BYTES_MAX};
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use mailrook_restored_accounts::current_account;
+use mailrook_directory::restored::current_account;
 use mailrook_sharing::guest_access::{FILING_RIGHTS, GuestGrants};
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, MailstoreCalls, PreparedActions,

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use mailrook_directory::restored::current_account;
 use mailrook_recovery_state::{recipient_deferral, unknown_recipient_deferral};
-use mailrook_restored_accounts::current_account;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{AccountHome, AccountRecord, ExternalRecipient, LocalRecipient, RecipientResolution},

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::future::try_join_all;
-use mailrook_policies::{self as policies, Policy, PolicyCache, Stored};
+use mailrook_shared_state::policies::{self as policies, Policy, PolicyCache, Stored};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use mailrook_policies::{Policy, Stored};
+use mailrook_shared_state::policies::{Policy, Stored};
 use mailrook_store_api::meta::{PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Domain};
 use serde::{Deserialize, Serialize};

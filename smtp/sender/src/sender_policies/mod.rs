@@ -19,8 +19,8 @@ use std::{
     },
 };
 
-use mailrook_former_addresses::{FormerAddress, FormerIndex};
-use mailrook_policies::PolicyCache;
+use mailrook_directory::former_addresses::{FormerAddress, FormerIndex};
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, SharedTables, StoreError, StoreFuture,
     shard::{ClaimedDeliveryJob, DeliveryJobId, JobHold},

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     StoreError,
     shard::{ClaimedDeliveryJob, QueuedEnvelope, QueuedMessageOrigin},

@@ -3,8 +3,8 @@
 use std::{collections::HashMap, fmt, net::IpAddr, sync::Arc};
 
 use mailrook_dns::DnsName;
-use mailrook_policies::{Policy, Stored};
 use mailrook_routing::route::{MailRoute, MailRouteTarget, MailRouteTls};
+use mailrook_shared_state::policies::{Policy, Stored};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Address, Domain, LocalPart};

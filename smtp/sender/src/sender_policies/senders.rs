@@ -1,11 +1,11 @@
 //! Names under which the sender of a message may have a route or a relay host.
 
-use mailrook_former_addresses::FormerIndex;
+use mailrook_directory::former_addresses::FormerIndex;
+use mailrook_directory::subaddress::subaddress_owner;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shard::{QueuedEnvelope, QueuedMessageOrigin},
 };
-use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{AccountId, Address, RecipientDelimiters, ReversePath};
 
 use super::{RelayIndex, RelayedSender, suspension::forwarder};

@@ -4,7 +4,7 @@
 //! Such mail is deferred, not held. It thus needs no release when the sender may send again, and
 //! fails like any other deferred mail if it expires first.
 
-use mailrook_domains::domain_controls::{has_suspensions, is_suspended};
+use mailrook_directory::domain_controls::{has_suspensions, is_suspended};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shard::{ClaimedDeliveryJob, QueuedEnvelope, QueuedMessageOrigin},

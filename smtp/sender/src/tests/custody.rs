@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_restored_accounts as restored_accounts;
+use mailrook_directory::restored as restored_accounts;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, Mailstore, OutgoingMessage,
     meta::{MetaCommand, MetaReply, NewAccount, meta_command},

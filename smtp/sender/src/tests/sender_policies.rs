@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_domains::domain_controls::DomainSuspension;
-use mailrook_former_addresses::FormerAddress;
-use mailrook_policies as policies;
+use mailrook_directory::domain_controls::DomainSuspension;
+use mailrook_directory::former_addresses::FormerAddress;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, OutgoingMessage, StoreFuture,
     meta::{MetaCommand, NewAccount, PolicyKey, PolicyKind, PolicySubject, meta_command},

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
+use mailrook_directory::subaddress::subaddress_owners;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     shard::{
@@ -10,7 +11,6 @@ use mailrook_store_api::{
         limits::{JOBS_CHANGED_MAX, JOBS_LISTED_MAX},
     },
 };
-use mailrook_subaddress::subaddress_owners;
 use mailrook_trace::{EventClass, TraceEvent, TraceStep, Tracer};
 use mailrook_types::{Address, ShardId, Timestamp};
 

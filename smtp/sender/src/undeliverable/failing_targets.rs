@@ -2,9 +2,9 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
+use mailrook_directory::subaddress::subaddress_owner;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{Address, RecipientDelimiters};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! is known before the end of data, so the envelope is checked again, as a stranger's.
 
 use bytes::Bytes;
-use mailrook_filter_api::HelloInfo;
+use mailrook_hooks::smtp_filter::HelloInfo;
 use mailrook_smtp_proto::{SmtpReply, SmtpServiceKind};
 
 use super::{DeliveryContext, preparation::fix_header};

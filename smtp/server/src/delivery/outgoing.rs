@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
     MailboxRecipient, StoreError, Transmission, meta::LocalRecipient, shard::JobHold,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mailrook_filter_api::{
+use mailrook_hooks::smtp_filter::{
     DeliveryInstructions, MessageVerdict, ReceivedMessage, SenderAuthentication,
 };
 use mailrook_rules::RuleIndex;

@@ -3,7 +3,7 @@
 
 use std::{collections::HashSet, net::IpAddr};
 
-use mailrook_filter_api::DeliveryInstructions;
+use mailrook_hooks::smtp_filter::DeliveryInstructions;
 use mailrook_rules::{Action, Envelope, Rule, RuleIndex};
 use mailrook_smtp_proto::{SmtpReply, SmtpServiceKind};
 use mailrook_store_api::shard::{HoldKind, HoldOwner, HoldReason, JobHold};

@@ -7,7 +7,8 @@
 
 use std::{collections::HashSet, fmt, net::IpAddr};
 
-use mailrook_filter_api::{
+use mailrook_directory::subaddress::subaddress_owners;
+use mailrook_hooks::smtp_filter::{
     DeliveryInstructions, SenderAuthentication, SpamExemption, SpamExemptions,
 };
 use mailrook_mailauth::AuthenticationResults;
@@ -17,7 +18,6 @@ use mailrook_store_api::{
     meta::PolicySubject,
     shard::{HoldKind, HoldOwner, HoldReason, JobHold},
 };
-use mailrook_subaddress::subaddress_owners;
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 use tokio::time::timeout;
 

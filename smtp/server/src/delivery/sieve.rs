@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use mailrook_filter_api::{DeliveryInstructions, SenderAuthentication};
+use mailrook_hooks::smtp_filter::{DeliveryInstructions, SenderAuthentication};
 use mailrook_mailauth::DmarcResult;
 use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient};
 use mailrook_smtp_proto::{RetParameter, SmtpServiceKind};

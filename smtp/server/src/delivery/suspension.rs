@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_domains::domain_controls::{domain_suspension, has_suspensions};
+use mailrook_directory::domain_controls::{domain_suspension, has_suspensions};
 use mailrook_sender::is_system_user;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::StoreError;

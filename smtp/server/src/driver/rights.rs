@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use mailrook_filter_api::HelloInfo;
+use mailrook_hooks::smtp_filter::HelloInfo;
 use mailrook_net::Stream;
 use mailrook_smtp_proto::{SmtpReply, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;

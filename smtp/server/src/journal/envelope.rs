@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use mailrook_directory::subaddress::subaddress_owner;
 use mailrook_mime::{parse_address_list, parse_header_fields, unfold};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicySubject, RecipientResolution},
 };
-use mailrook_subaddress::subaddress_owner;
 use mailrook_types::{AccountId, Address, Domain, ReversePath};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use mailrook_policies::{Policy, PolicyCache, Stored};
+use mailrook_shared_state::policies::{Policy, PolicyCache, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicyKey, PolicyKind, PolicySubject},

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use bytes::Bytes;
-use mailrook_restored_accounts::current_account;
+use mailrook_directory::restored::current_account;
 use mailrook_sender::{BodyReadError, DeliveryAttempt, QueueJournal};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError, StoreFuture,

@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_mailauth::ClaimedAuthors;
 use mailrook_sender::SrsRewriter;
 use mailrook_smtp_proto::SmtpReply;

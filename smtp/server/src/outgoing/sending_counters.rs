@@ -8,9 +8,9 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_config::SubmissionConfig;
-use mailrook_policies::PolicyCache;
 pub(super) use mailrook_sender::CountedUnit;
 use mailrook_sender::{CounterName, HourlyCounters, LimitIndex, LimitOverrides, SendingLimit};
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::{AccountDirectory, SharedTables, meta::AccountRecord};
 use mailrook_types::AccountId;

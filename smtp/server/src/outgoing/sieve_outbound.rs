@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_mailauth::ClaimedAuthors;
 use mailrook_sender::SrsRewriter;
 use mailrook_sieve_delivery::{ForwardedFields, Outbound, RemoteRedirect, offload};

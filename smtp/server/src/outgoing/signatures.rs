@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_smtp_proto::MailCommand;
 use mailrook_store_api::StoreError;

@@ -10,7 +10,7 @@ use mailrook_mailauth::{ClaimedAuthors, DomainAuthentication};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_types::Domain;
 
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 
 /// Checks that forwarding the message with an envelope sender in `domain` would not authenticate a
 /// forged author.

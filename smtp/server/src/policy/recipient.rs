@@ -1,6 +1,6 @@
 //! Resolves recipients against the directory at RCPT.
 
-use mailrook_domains::site_domain::SiteDomain;
+use mailrook_directory::site_domain::SiteDomain;
 use mailrook_sender::VerifiedResolution;
 use mailrook_smtp_proto::{EnhancedCode, ForwardPath, OriginalRecipient, ReplyCode, SmtpReply};
 use mailrook_store_api::{

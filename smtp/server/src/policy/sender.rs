@@ -3,9 +3,9 @@
 //!
 //! `<>` is allowed, because read receipts use it (RFC 8098 §3).
 
+use mailrook_directory::subaddress::{address_exists, is_freed};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::AccountDirectory;
-use mailrook_subaddress::{address_exists, is_freed};
 use mailrook_types::{Address, RecipientDelimiters, ReversePath};
 
 use super::{store_unreachable, subaddress};

@@ -8,7 +8,7 @@
 //! the real author. Mail that may not bounce is held instead of dropped (RFC 5321 §6.1).
 
 use mailrook_dns::DnsName;
-use mailrook_filter_api::SenderAuthentication;
+use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_mailauth::{AuthenticationResults, DkimResult, DmarcResult, SpfIdentity, SpfResult};
 use mailrook_rules::SenderProof;
 use mailrook_store_api::shard::SenderTrust;

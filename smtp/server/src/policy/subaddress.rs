@@ -1,8 +1,8 @@
 //! Subaddresses that the directory does not resolve: those of a sender without an account, and
 //! those with an empty detail.
 
+use mailrook_directory::subaddress::{address_exists, delimiters_in, is_freed};
 use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_subaddress::{address_exists, delimiters_in, is_freed};
 use mailrook_types::{Address, LocalPart, RecipientDelimiters};
 
 use super::is_own_address;

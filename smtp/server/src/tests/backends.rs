@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, ready};
-use mailrook_filter_api::{
+use mailrook_hooks::smtp_filter::{
     DeliveryInstructions, FilterResult, FilterSession, MessageVerdict, ReceivedMessage,
     SmtpConnectionInfo, SmtpFilter,
 };

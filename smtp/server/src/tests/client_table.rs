@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_config::{AuthorPolicyConfig, SmtpClientConfig};
-use mailrook_domains::domain_controls::DomainSuspension;
-use mailrook_filter_api::{FilterSession, SmtpConnectionInfo, SmtpFilter};
-use mailrook_policies as policies;
+use mailrook_directory::domain_controls::DomainSuspension;
+use mailrook_hooks::smtp_filter::{FilterSession, SmtpConnectionInfo, SmtpFilter};
+use mailrook_shared_state::policies;
 use mailrook_smtp_proto::SmtpServiceKind::{self, Mx, Submission};
 use mailrook_store_api::{
     AccountDirectory,

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_policies as policies;
 use mailrook_sender::{HoldCause, HoldRecord, SendingHold, UndeliverableExpiry};
+use mailrook_shared_state::policies;
 use mailrook_smtp_proto::SmtpServiceKind::Mx;
 use mailrook_store_api::{
     AccountDirectory,

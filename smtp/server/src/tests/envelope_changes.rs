@@ -11,7 +11,7 @@ use super::{
     rig::{Client, Rig},
     submission::user,
 };
-use mailrook_filter_api::{
+use mailrook_hooks::smtp_filter::{
     self as mail_filter, DeliveryInstructions, FilterSession, MessageVerdict, ReceivedMessage,
     RecipientChange, SmtpFilter,
 };

@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use mailrook_domains::domain_controls::DomainSuspension;
-use mailrook_filter_api::{
+use mailrook_directory::domain_controls::DomainSuspension;
+use mailrook_hooks::smtp_filter::{
     FilterSession, MessageVerdict, ReceivedMessage, SmtpConnectionInfo, SmtpFilter,
 };
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{SendAs, grant_key};
 use mailrook_smtp_proto::SmtpServiceKind::{self, Lmtp, Mx};
 use mailrook_store_api::{

@@ -20,7 +20,7 @@ use super::{
     faults::lose_the_reply,
     rig::{Rig, identified},
 };
-use mailrook_filter_api::{
+use mailrook_hooks::smtp_filter::{
     DeliveryInstructions, EarlyTalk, FilterResult, FilterSession, HelloInfo, MessageVerdict,
     ReceivedMessage, RecipientInfo, SmtpConnectionInfo, SmtpFilter,
 };

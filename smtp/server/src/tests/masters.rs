@@ -2,8 +2,8 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_config::LoginConfig;
-use mailrook_policies as policies;
 use mailrook_sender::{HoldCause, HoldRecord, SendingHold};
+use mailrook_shared_state::policies;
 use mailrook_types::{Address, Timestamp};
 
 use super::{

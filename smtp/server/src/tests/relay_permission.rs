@@ -1,7 +1,7 @@
 //! Devices and programs that send without a login.
 
 use mailrook_config::{RewriteConfig, RewriteScope, SmtpClientConfig};
-use mailrook_domains::site_domain::SiteDomain;
+use mailrook_directory::site_domain::SiteDomain;
 use mailrook_net::IpNetwork;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{

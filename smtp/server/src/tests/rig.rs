@@ -8,7 +8,7 @@ use std::{
 
 use mailrook_auth::LoginServices;
 use mailrook_config::LoginConfig;
-use mailrook_filter_api::{self as mail_filter, FilterSession, SmtpFilter};
+use mailrook_hooks::smtp_filter::{self as mail_filter, FilterSession, SmtpFilter};
 use mailrook_net::{
     BlockingPool, CertificatePem, Certificates, ClientConnection, ConnectionLimiter,
     ConnectionLimits, LoginThrottle, LoginThrottleSettings, PeerAddress, SessionId,
@@ -523,7 +523,7 @@ impl Client {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(certificate).unwrap()).unwrap();
         let config = rustls::ClientConfig::builder_with_provider(Arc::new(
-            rustls::crypto::ring::default_provider(),
+            rustls::crypto::aws_lc_rs::default_provider(),
         ))
         .with_safe_default_protocol_versions()
         .unwrap()

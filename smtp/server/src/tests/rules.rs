@@ -1,10 +1,10 @@
 //! Access rules, and restrictions on the senders of aliases.
 
-use mailrook_former_addresses::FormerAddress;
-use mailrook_policies as policies;
+use mailrook_directory::former_addresses::FormerAddress;
 use mailrook_rules::{
     Action, AliasSenders, Conditions, HeaderPattern, MailboxPattern, Origin, Rule,
 };
+use mailrook_shared_state::policies;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
     AccountDirectory, MailQueue,

@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, ops::Range, sync::LazyLock};
 
-use base64_next::{Engine, engine};
+use base64::{Engine, engine};
 use serde::{Deserialize, Serialize};
 
 use super::{overlap, reuse, zeroed};

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use base64_next::{Engine, engine::general_purpose::STANDARD};
+use base64::{Engine, engine::general_purpose::STANDARD};
 use proptest::{
     collection::vec,
     prelude::*,

@@ -8,8 +8,8 @@ mod tests;
 
 use std::{pin::Pin, time::Duration};
 
-use mailrook_call_context::clamp_busy_wait;
 use mailrook_pacing::Backoff;
+use mailrook_store_api::call_context::clamp_busy_wait;
 use mailrook_transport::NodeCallError;
 use mailrook_types::ShardId;
 use tokio::time::{Instant, sleep_until, timeout_at};

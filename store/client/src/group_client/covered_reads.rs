@@ -12,11 +12,11 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use mailrook_call_context::{Leadership, SharedBarrier};
 use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_kv::{KvError, decode};
 use mailrook_mailbox::{ShardAnswer, ShardQuery, execute_query};
 use mailrook_store_api::StoreError;
+use mailrook_store_api::call_context::{Leadership, SharedBarrier};
 use mailrook_types::{Feature, NodeId, ShardId};
 
 use super::{

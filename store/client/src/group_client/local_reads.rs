@@ -5,9 +5,9 @@
 //! Any other state serves only the reads that [`StaleReads`] allows.
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_call_context::{LastRead, SharedBarrier, StaleReads};
 use mailrook_kv::ReadView;
 use mailrook_mailbox::{MailboxVersion, ShardAnswer, ShardQuery, execute_query, mailbox_version};
+use mailrook_store_api::call_context::{LastRead, SharedBarrier, StaleReads};
 use mailrook_types::{ModSeq, ShardId};
 
 use super::GroupClient;

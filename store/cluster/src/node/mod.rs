@@ -49,8 +49,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mailrook_admin_types::metrics::CacheStats;
 use mailrook_kv::StateMachine;
-use mailrook_metrics::CacheStats;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{Feature, NodeId, ShardId};
 use parking_lot::{Mutex, RwLock};

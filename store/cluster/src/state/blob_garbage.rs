@@ -10,8 +10,8 @@
 
 use std::ffi::CStr;
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_kv::{KeySpace, KvError};
-use mailrook_sizing::MemoryShare;
 
 use super::{
     CompactionError, GroupStateStore,

@@ -20,9 +20,9 @@ use std::{
     },
 };
 
+use mailrook_admin_types::metrics::CacheStats;
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch, WriteOp};
-use mailrook_metrics::CacheStats;
-use mailrook_sizing::MemoryShare;
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
 

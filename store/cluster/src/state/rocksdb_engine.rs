@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_kv::KeySpace;
-use mailrook_sizing::MemoryShare;
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options,

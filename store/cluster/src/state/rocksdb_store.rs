@@ -11,8 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_admin_types::metrics::CacheStats;
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, SkipVisitor, WriteOp};
-use mailrook_metrics::CacheStats;
 use rocksdb::{
     BoundColumnFamily, DB, ErrorKind, FlushOptions, Options, ReadOptions, WriteBatch, WriteOptions,
     checkpoint::Checkpoint,

@@ -2,8 +2,8 @@
 
 use std::{any::Any, path::Path, sync::Arc};
 
+use mailrook_admin_types::metrics::CacheStats;
 use mailrook_kv::{KvError, KvWriteBatch, ReadView};
-use mailrook_metrics::CacheStats;
 
 /// Engine that opens the groups' state stores.
 pub trait StateStoreEngine: Send + Sync + 'static {

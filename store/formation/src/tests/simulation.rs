@@ -11,7 +11,7 @@ use mailrook_placement::{
     PlacementNode, replacement_obstacle,
 };
 use mailrook_types::{NodeId, ShardId};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::empty;
 use crate::decision::{

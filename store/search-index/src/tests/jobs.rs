@@ -138,7 +138,7 @@ async fn extraction_reserves_its_memory_and_yields_it_to_mail() {
     // The second round shows that the document is retried.
     for _ in 0..2 {
         sleep(MINUTE).await;
-        assert!(reserved() > mailrook_sizing::extraction_bytes());
+        assert!(reserved() > mailrook_budget::sizing::extraction_bytes());
         let started = Instant::now();
         let delivery = pool.reserve(MemoryUse::Smtp, ResourceOwner::Server, pool.usage().total);
         let _memory = delivery.await.unwrap();

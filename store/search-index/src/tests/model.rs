@@ -6,7 +6,7 @@ use mailrook_mailbox::{AccountOperation, MailboxRef};
 use mailrook_search_text::{Fields, Keyword, KeywordMatcher, SearchedText};
 use mailrook_store_api::{LocalWordIndex, WordReply, WordRequest};
 use mailrook_types::{MessageId, Uid, UidSet};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::rig::{ACCOUNT, INBOX, Rig, message};
 use crate::{Content, segment::Segment};

@@ -152,7 +152,7 @@ mod tests {
         let header = [vec![0, 64, 1, 1, 0x80, 4, 0, 1], vec![0; 510]].concat();
         let body = vec![1, 0, 1, 1, 0];
         let expected = [uids(0b10), vec![2], header, body, uids(0), vec![0]].concat();
-        assert_eq!(postcard::to_allocvec(&segment).unwrap(), expected);
+        assert_eq!(postcard::to_vec(&segment).unwrap(), expected);
         assert_eq!(IndexSegment::FORMAT[0], 1);
     }
 

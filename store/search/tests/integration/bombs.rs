@@ -28,8 +28,8 @@ fn within_time(name: &str, raw: &[u8]) -> BodyPart {
     let took = cpu_time() - start;
     println!("{name}: {} KB in {took:?}", raw.len() >> 10);
     assert!(took < TIME_MAX, "{name}: {took:?}");
-    let stored = postcard::to_allocvec(&(&derived.envelope, &derived.structure))
-        .expect("plain data serialises");
+    let stored =
+        postcard::to_vec(&(&derived.envelope, &derived.structure)).expect("plain data serialises");
     assert!(stored.len() <= limits::STRUCTURE_BYTES_MAX, "{name}: {} bytes", stored.len());
     derived.structure
 }

@@ -46,7 +46,7 @@ fn ordinary_mail() {
         });
         println!("signature asked for {needle}: {ask:?}");
     }
-    let stored = postcard::to_allocvec(&(&derived.envelope, &derived.structure)).unwrap();
+    let stored = postcard::to_vec(&(&derived.envelope, &derived.structure)).unwrap();
     println!(
         "{} bytes: {} stored, signature {}",
         raw.len(),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mailrook_kv::{KeySpace, KvWriteBatch};
 use mailrook_mailbox::cold::{PackState, body_parts};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use self::{
     node::run_round,

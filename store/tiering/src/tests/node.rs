@@ -8,7 +8,7 @@ use mailrook_kv::{MemorySnapshot, ReadView};
 use mailrook_mailbox::{ColdCommand, PackId, cold::PackState};
 use mailrook_types::ShardId;
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt;
 
 use super::world::{World, parts};
 use crate::{Interruption, TierHost, round::millis};

@@ -25,7 +25,7 @@ use mailrook_store_api::{PreparedMessage, decode_body_range};
 use mailrook_types::{
     AccountId, BlobHash, Flags, MailboxId, OperationId, StoreClientId, Timestamp, Uid, UidSet,
 };
-use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{ShardTiering, TierPolicy, round::millis};
 

@@ -18,7 +18,7 @@ use futures::future::Either;
 use mailrook_pacing::Backoff;
 use mailrook_supervisor::supervise;
 use mailrook_types::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{

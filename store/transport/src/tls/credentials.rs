@@ -10,7 +10,7 @@ use mailrook_types::NodeId;
 use rustls::{
     ClientConfig, CommonState, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
     server::{NoServerSessionStorage, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -63,7 +63,7 @@ impl TlsCredentials {
             return Err(ClusterCertificateError::NoTrustedCa);
         }
         let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.private_der()));
-        let signing = ring::sign::any_ecdsa_type(&private).map_err(unusable)?;
+        let signing = aws_lc_rs::sign::any_ecdsa_type(&private).map_err(unusable)?;
         Ok(TlsCredentials {
             certificate,
             cluster,
@@ -158,11 +158,11 @@ impl TlsEndpoints {
 pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         cipher_suites: vec![
-            ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
-            ring::cipher_suite::TLS13_AES_256_GCM_SHA384,
-            ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
+            aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256,
+            aws_lc_rs::cipher_suite::TLS13_AES_256_GCM_SHA384,
+            aws_lc_rs::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
-        ..ring::default_provider()
+        ..aws_lc_rs::default_provider()
     })
 }
 

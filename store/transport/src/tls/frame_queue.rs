@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use mailrook_sizing::MemoryShare;
+use mailrook_budget::sizing::MemoryShare;
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt, BufWriter},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},

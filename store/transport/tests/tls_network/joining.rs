@@ -22,7 +22,7 @@ use mailrook_transport::{
 use mailrook_types::NodeId;
 use rustls::{
     ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{PrivateKeyDer, pem::PemObject},
     version::TLS13,
 };
@@ -150,7 +150,7 @@ async fn impostor(
 ) -> (String, tokio::task::JoinHandle<usize>) {
     let key = PrivateKeyDer::from_pem_slice(key.pem().as_bytes()).unwrap();
     let chain = chain.iter().map(|certificate| certificate.der().clone()).collect();
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .with_no_client_auth()

@@ -9,7 +9,7 @@ use mailrook_transport::{
 use mailrook_types::NodeId;
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{PrivateKeyDer, ServerName, pem::PemObject},
     version::TLS13,
 };
@@ -75,7 +75,7 @@ impl Raw {
     ) -> Result<Raw, std::io::Error> {
         let mut roots = RootCertStore::empty();
         roots.add(ca.certificate().der().clone()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .with_root_certificates(roots);

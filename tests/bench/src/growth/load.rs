@@ -11,7 +11,7 @@ use mailrook_tests::client::{Imap, Smtp, dot_stuffed};
 use mailrook_tests::cluster::{PORTS, Space};
 use mailrook_tests::harness::Account;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 /// Sessions of a node that wait in IDLE.
 const IDLE_SESSIONS: usize = 10;

@@ -17,7 +17,7 @@ use mailrook_tests::client::{Imap, Reply, wire_error};
 use mailrook_tests::corpus::{Corpus, Message};
 use mailrook_tests::harness::in_parallel;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{COUNT_SEED, amount, append_all};
 use crate::callgrind::{Callgrind, Count};

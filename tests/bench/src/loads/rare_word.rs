@@ -6,7 +6,7 @@ use std::io;
 
 use mailrook_tests::corpus::{Corpus, Vocabulary};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::amount;
 use super::search::{fill_and_index, timed_search};

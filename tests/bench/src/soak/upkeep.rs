@@ -5,7 +5,7 @@ use std::{fs, io, thread};
 
 use mailrook_tests::cluster::{Cluster, ClusterOptions, DiskFault, DiskOp, FilledCluster};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::options::Options;
 use super::run::Run;

@@ -18,7 +18,7 @@ pub(super) fn unpack(folder: &Path) -> io::Result<PathBuf> {
     let cache = env::var_os("MAILROOK_BENCH_CACHE").map_or(folder.to_owned(), PathBuf::from);
     let archive = cache.join(ARCHIVE);
     let is_intact =
-        || fs::read(&archive).is_ok_and(|bytes| format!("{:x}", Sha256::digest(bytes)) == SHA256);
+        || fs::read(&archive).is_ok_and(|bytes| hex::encode(Sha256::digest(bytes)) == SHA256);
     if !is_intact() {
         fs::create_dir_all(&cache)?;
         run_command(

@@ -104,7 +104,11 @@ pub(super) fn server_config(certificate: &ServerCertificate) -> io::Result<Arc<S
     let chain = CertificateDer::pem_file_iter(&certificate.chain).map_err(io::Error::other)?;
     let chain: Result<Vec<_>, _> = chain.collect();
     let key = PrivateKeyDer::from_pem_file(&certificate.key).map_err(io::Error::other)?;
-    let config = ServerConfig::builder().with_no_client_auth();
+    let config =
+        ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_no_client_auth();
     let config = config.with_single_cert(chain.map_err(io::Error::other)?, key);
     Ok(Arc::new(config.map_err(io::Error::other)?))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mailrook_tests::harness::{Ports, wait_until};
 use mailrook_tests::old_server::Software;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::site::{Site, TIMEOUT, Victim, text_of};
 use super::user::User;

@@ -9,7 +9,7 @@ use std::io;
 
 use mailrook_tests::client::{Imap, Smtp, dot_stuffed, quoted};
 use mailrook_tests::harness::{Account, Ports};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Folder {

@@ -16,7 +16,7 @@ use mailrook_tests::harness::{is_long, wait_until};
 use mailrook_tests::outside::{Hold, Remote, Step};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
 
 use crate::outgoing::{FRONTS, LONG, Shared, World, letter};

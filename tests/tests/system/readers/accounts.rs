@@ -1,6 +1,6 @@
 //! Renames and removals, after which someone else gets the address.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::deliveries::write_to_postmasters;
 use super::model::{MASTER, MASTER_ADDRESS, POSTMASTER, PersonId, SITE_DOMAIN};

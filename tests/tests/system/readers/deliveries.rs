@@ -1,7 +1,7 @@
 //! Deliveries through scripts, subaddresses and role addresses.
 
 use mailrook_tests::client::{Smtp, dot_stuffed};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::accounts::rename_and_reuse;

@@ -9,7 +9,7 @@ use mailrook_tests::client::{Imap, parse_values, quoted};
 use mailrook_tests::harness::{Node, mailrook_bin};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::model::{

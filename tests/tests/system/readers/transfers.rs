@@ -3,7 +3,7 @@
 use std::fs;
 
 use mailrook_tests::harness::Node;
-use rand::Rng;
+use rand::RngExt;
 
 use super::accounts::{remove, remove_and_reuse, replace};
 use super::model::{Folder, Grantee, OFFICE, PersonId, SITE_DOMAIN};

@@ -29,7 +29,7 @@ impl MockCa {
     pub async fn start(pebble: &TestAuthority) -> MockCa {
         let chain = vec![CertificateDer::from_pem_file(&pebble.ca_file).unwrap()];
         let key = PrivateKeyDer::from_pem_file(pebble.ca_file.with_file_name("key.pem")).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_jmap::{MethodError, MethodErrorType};
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     Mailstore,
     shard::{CardId, ContactsPage, ContactsQuery, ContactsState, limits::CARD_CHANGES_MAX},

@@ -35,7 +35,7 @@ impl ByteBudget {
     /// Fails if the budget was already exhausted.
     pub fn spend(&self, bytes: usize) -> Result<(), BudgetExceeded> {
         let spend = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
-        let spent = (self.0).fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
+        let spent = (self.0).try_update(Ordering::Relaxed, Ordering::Relaxed, spend);
         spent.map(drop).map_err(|_| BudgetExceeded)
     }
 }

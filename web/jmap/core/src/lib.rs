@@ -8,7 +8,7 @@
 //! Everything that a client controls is bounded: the size of the JSON, the number of its values, of calls and of
 //! objects, and the bytes that references copy.
 //!
-//! *Architecture Invariant:* this crate knows no sockets, no storage, no async runtime and no data type but `Core`.
+//! *Architecture Invariant:* this crate knows no sockets and no data type but `Core`. Only [`uploads`] uses the store.
 
 mod arguments;
 mod budget;
@@ -29,6 +29,7 @@ mod result_reference;
 mod set_error;
 mod shared_account;
 mod standard;
+pub mod uploads;
 
 #[cfg(test)]
 mod tests;

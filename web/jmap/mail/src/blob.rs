@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use mailrook_jmap::Id;
+use mailrook_jmap::uploads::UploadError;
 use mailrook_mime::{TransferDecoder, find_part, parse_structure, slice_range};
 use mailrook_read_ahead::BodyReadAhead;
 use mailrook_store_api::{
@@ -12,7 +13,6 @@ use mailrook_store_api::{
     budget::{MemoryUse, Reservation, ResourceOwner},
 };
 use mailrook_types::{AccountId, BlobHash, BodyPart, message_memory::message_peak};
-use mailrook_uploads::UploadError;
 use std::sync::Arc;
 
 use crate::{

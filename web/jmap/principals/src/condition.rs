@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use mailrook_display_name::fold;
+use mailrook_directory::display_name::fold;
 use mailrook_jmap::{CallContext, Filter, Id};
 use mailrook_types::{AccountId, Address};
 use serde::Deserialize;

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use mailrook_display_name::{DisplayName, DisplayNames};
+use mailrook_directory::display_name::{DisplayName, DisplayNames};
 use mailrook_jmap::Id;
-use mailrook_policies::{Policy, Stored};
+use mailrook_shared_state::policies::{Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{AliasRecord, PolicyKind, PolicySubject, meta_list},

@@ -6,10 +6,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::{Cache, EvictionPolicy};
-use mailrook_display_name::DisplayNameCache;
-use mailrook_policies::PolicyCache;
-use mailrook_sizing::MemoryShare;
+use mailrook_directory::display_name::DisplayNameCache;
+use mailrook_shared_state::policies::PolicyCache;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::Domain;
 use parking_lot::Mutex;

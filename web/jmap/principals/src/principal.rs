@@ -1,6 +1,6 @@
 //! A person or a group, with the text that searches compare.
 
-use mailrook_display_name::{DisplayName, fold};
+use mailrook_directory::display_name::{DisplayName, fold};
 use mailrook_jmap::Id;
 use mailrook_types::{AccountId, Address};
 

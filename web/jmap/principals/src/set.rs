@@ -1,10 +1,10 @@
 //! `Principal/set` (RFC 9670 §2.3): users change their own name, and nothing else.
 
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_jmap::{
     Arguments, CallContext, Invocation, MethodError, SetArguments, SetError, SetErrorType,
 };
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{DirectoryCalls, StoreError, meta::meta_query};
 use mailrook_types::Feature;
 use serde_json::{Map, Value};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_jmap::{CallContext, Id, MethodError, MethodErrorType};
 use mailrook_types::{AccountId, Domain};
 

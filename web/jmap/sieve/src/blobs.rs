@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
+use mailrook_jmap::uploads::UploadError;
 use mailrook_jmap::{CallContext, Id, IdReference, SetError, SetErrorType};
 use mailrook_jmap_mail::UploadSource;
 use mailrook_sieve_store::{ScriptId, ScriptInfo, ScriptRef, SieveError, SieveStore};
 use mailrook_store_api::StoreFuture;
 use mailrook_types::AccountId;
-use mailrook_uploads::UploadError;
 use serde_json::json;
 
 use crate::{SieveServices, error::Failure};

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{LoginAccount, meta_query},

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_jmap::{SetError, SetErrorType};
 use mailrook_jmap_mail::store_set_error;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::DelegatedAccess;
 use mailrook_store_api::{
     StoreError,

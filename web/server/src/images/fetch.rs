@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{HeaderMap, Method, StatusCode, header, header::HeaderValue};
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_net::HttpResponse;
-use mailrook_sizing::MemoryShare;
 use thiserror::Error;
 use tokio::{sync::Semaphore, time::timeout};
 use url::Url;

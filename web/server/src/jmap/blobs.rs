@@ -3,9 +3,9 @@
 use axum::body::Bytes;
 use futures::{FutureExt, future::BoxFuture, stream, stream::BoxStream};
 use mailrook_jmap::Id;
+use mailrook_jmap::uploads::{UploadError, UploadedFiles};
 use mailrook_store_api::{StoreError, StoreFuture};
 use mailrook_types::{AccountId, UploadId};
-use mailrook_uploads::{UploadError, UploadedFiles};
 
 /// Finds blobs for downloads.
 pub trait BlobSource: Send + Sync + 'static {

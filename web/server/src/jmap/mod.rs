@@ -44,10 +44,10 @@ use axum::{
     routing::{get, post},
 };
 use mailrook_auth::{BrowserLogins, RequestUser};
+use mailrook_jmap::uploads::UploadedFiles;
 use mailrook_jmap::{AccessibleAccount, Id, Limits, RequestError, SharedAccountSource};
 use mailrook_store_api::{Mailstore, SharedTables, budget::MemoryUse};
 use mailrook_types::AccountId;
-use mailrook_uploads::UploadedFiles;
 
 use answers::AnswerStore;
 pub use blobs::{BlobContent, BlobSource, UploadedBlobs};

@@ -11,8 +11,8 @@ use axum::{
 };
 use futures::{StreamExt, stream};
 use mailrook_jmap::RequestError;
+use mailrook_jmap::uploads::UploadError;
 use mailrook_store_api::StoreError;
-use mailrook_uploads::UploadError;
 use serde_json::json;
 use tokio::time::timeout;
 

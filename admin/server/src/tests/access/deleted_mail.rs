@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mailrook_policies as policies;
-use mailrook_retention::{Autoexpunge, apply_retention};
+use mailrook_limits::retention::{Autoexpunge, apply_retention};
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AppendRequest, MailstoreCalls, PreparedMessage,
     meta::{PolicyKey, PolicyKind, PolicySubject},

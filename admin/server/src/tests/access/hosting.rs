@@ -1,7 +1,7 @@
 //! Controls of the site over a hosted domain, and what the domain's role may do within them.
 
 use bytes::Bytes;
-use mailrook_domains::domain_controls::is_suspended;
+use mailrook_directory::domain_controls::is_suspended;
 use mailrook_store_api::{DeliveryRequest, MailboxRecipient, PreparedMessage};
 use mailrook_types::{Address, Domain, Feature, Flags, Timestamp};
 

@@ -54,8 +54,11 @@ async fn subject_of_another_account_is_refused_or_reported() {
     let bind = async |address: &str| {
         let record = site.handler.known_account(&Address::parse(address).unwrap()).await.unwrap();
         let binding = SubjectBinding { id_token: Some("s".into()), ..SubjectBinding::default() };
-        let put = mailrook_policies::put(SubjectBinding::key(record.id), &binding);
-        mailrook_policies::change(&*site.handler.directory, vec![put]).await.unwrap().unwrap();
+        let put = mailrook_shared_state::policies::put(SubjectBinding::key(record.id), &binding);
+        mailrook_shared_state::policies::change(&*site.handler.directory, vec![put])
+            .await
+            .unwrap()
+            .unwrap();
     };
     bind(ANN).await;
     assert!(site.handler.examine_subjects().await.unwrap().is_empty());

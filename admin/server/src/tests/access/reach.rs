@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::AdminRequest;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{
     Credential, FeatureLevels, MetaCommand, MetaReply, NewAccount, NodeDescription,
 };

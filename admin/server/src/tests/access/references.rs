@@ -6,9 +6,9 @@ use std::sync::Arc;
 use mailrook_admin_api::{RESTORE_STAGING_PREFIX, RestoreStep};
 use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_config::Config;
-use mailrook_former_addresses::FormerIndex;
-use mailrook_policies as policies;
+use mailrook_directory::former_addresses::FormerIndex;
 use mailrook_sender::{RelayTls, RelayedSender, SenderRelay};
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{AccountRecord, ClusterSettings, MetaAnswer, MetaCommand, MetaQuery, MetaReply},

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_account_sync::{Progress, RenameServices, SyncOptions, SyncReport, reconcile};
 use mailrook_auth::{AccountBindings, BoundSetting};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},

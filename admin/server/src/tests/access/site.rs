@@ -9,7 +9,7 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{RoleGrant, RuleScope};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     meta::{PolicySelection, PolicySubject},
     shard::{DeliveryJobId, HoldOwner, HoldReason, JobHold},

@@ -7,7 +7,7 @@ use mailrook_admin_api::{AdminReply, Operation, RoleGrant, RuleReply};
 use mailrook_store_api::{Mailstore, shard::MailboxRef};
 use mailrook_types::{AccountId, MailboxName};
 use rand::{
-    Rng, SeedableRng,
+    RngExt, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };

@@ -6,8 +6,8 @@ use std::{
 };
 
 use mailrook_admin_api::{AdminReply, MessageReply, QueuedMessageName, Role, RoleGrant};
-use mailrook_domains::domain_controls::{domain_limits, is_suspended};
-use mailrook_quota::effective_limit;
+use mailrook_directory::domain_controls::{domain_limits, is_suspended};
+use mailrook_limits::quota::effective_limit;
 use mailrook_smtp_server::SubmissionRefusal;
 use mailrook_store_api::{
     meta::{PolicyKind, PolicyRecord, PolicySubject},

@@ -7,8 +7,8 @@ use mailrook_admin_api::{AdminReply, AdminRequest, RoleGrant};
 use mailrook_auth::{LoginContext, LoginDriver, LoginServices, LoginStep};
 use mailrook_config::LoginConfig;
 use mailrook_net::{BlockingPool, SessionRegistry};
-use mailrook_policies as policies;
 use mailrook_sasl::ChannelBindings;
+use mailrook_shared_state::policies;
 use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_smtp_server::{
     DirectSubmission, DomainSigners, OutgoingMailDependencies, SieveOutbound, SmtpServer,

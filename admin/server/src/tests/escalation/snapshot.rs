@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::SessionInfo;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::DelegatedAccess;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, Mailstore,

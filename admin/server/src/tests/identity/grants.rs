@@ -1,6 +1,6 @@
 //! Grants through changes, renames, removals and restores.
 
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyKind, PolicySelection};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use axum::body::{Body, Bytes};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyChange, PolicyKind, PolicySelection};
 use serde_json::{Value, json};
 use tokio::time::{Instant, advance};

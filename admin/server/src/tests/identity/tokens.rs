@@ -1,7 +1,7 @@
 //! A token never exceeds its owner's current role.
 
 use mailrook_admin_api::{Permission, Role, RoleGrant};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyKind, PolicySelection};
 use mailrook_types::Domain;
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use mailrook_admin_api::{
     KeptMessageKind, LegalHoldRequest, LegalHoldScope, RoleGrant, restore_calls,
 };
-use mailrook_policies as policies;
-use mailrook_retention::{Autoexpunge, apply_retention};
+use mailrook_limits::retention::{Autoexpunge, apply_retention};
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     meta::{PolicyKey, PolicyKind, PolicySubject},
     shard::{account_operation, retention_call},

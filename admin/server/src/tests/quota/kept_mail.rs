@@ -6,15 +6,15 @@ use mailrook_admin_api::{
     ServerStatus,
 };
 use mailrook_admin_host::SessionHost;
+use mailrook_limits::retention::{Autoexpunge, LegalHold};
 use mailrook_recovery_state::AbandonedHistory;
-use mailrook_retention::{Autoexpunge, LegalHold};
 use mailrook_sender::DsnGenerator;
 use mailrook_store_api::{
     MailstoreCalls,
     shard::{KeptKind, KeptMessage, RetentionState, account_operation, retention_call},
 };
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{

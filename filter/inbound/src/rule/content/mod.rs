@@ -12,8 +12,8 @@ mod sender;
 use std::sync::LazyLock;
 
 use mailrook_dns::DnsName;
-use mailrook_filter_api::ReceivedMessage;
 use mailrook_filter_tokens::{MessageContent, limits::MESSAGE_BYTES_MAX};
+use mailrook_hooks::smtp_filter::ReceivedMessage;
 use mailrook_mailauth::{AuthenticationResults, DomainAuthentication};
 use mailrook_mime::{decode_header, parse_header_fields};
 use mailrook_types::Address;

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, fs};
 
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 /// Depth from which every rule takes its first alternative.
 const DEPTH_MAX: usize = 8;

@@ -1,7 +1,7 @@
 //! Decides which reads of a FETCH need no read barrier.
 
-use mailrook_call_context::StaleReads;
 use mailrook_imap_proto::command::{FetchCommand, FetchItem, SequenceBound, SequenceSet};
+use mailrook_store_api::call_context::StaleReads;
 use mailrook_types::Rights;
 
 use crate::session::SelectedMailbox;

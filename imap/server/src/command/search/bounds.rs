@@ -3,9 +3,9 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{Date, SearchKey};
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, Feature, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
 

@@ -7,9 +7,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::try_join_all;
-use mailrook_call_context::StaleReads;
 use mailrook_message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanSource};
 use mailrook_net::SessionEndSignal;
+use mailrook_store_api::call_context::StaleReads;
 use mailrook_store_api::{CandidateFilter, Mailstore, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, MailboxId, ModSeq, UidSet};
 

@@ -5,12 +5,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{SortCriterion, SortField, Tag};
 use mailrook_message_scan::reserve_search_memory;
 use mailrook_net::SessionEndSignal;
 use mailrook_search::{SortIndex, SortKeyTable, SortableMessage};
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::Mailstore;
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
 

@@ -8,6 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_imap_proto::command::Tag;
 use mailrook_mime::{SearchScope, extract_base_subject, parse_message_ids, parse_references};
@@ -15,7 +16,6 @@ use mailrook_net::SessionEndSignal;
 use mailrook_search::{
     SearchSignature, TextMatcher, ThreadableMessage, ThreadingHash, ThreadingHasher,
 };
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash, MailboxId, Uid, UidSet};
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! Shares of whole accounts, and groups in ACLs. Client 1 is the owner, client 2 the grantee.
 
 use mailrook_config::ImapConfig;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{Share, acl_group_key, grant_key};
 use mailrook_store_api::meta::{MetaReply, PolicyKey, PolicyKind, PolicySubject};
 

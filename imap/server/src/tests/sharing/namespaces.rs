@@ -1,7 +1,7 @@
 //! Configured namespaces. LIST and LSUB answer as Dovecot 2.3 does with the same layout.
 
 use mailrook_namespaces::{NamespaceLayout, NamespacePolicy};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use ::ring::digest;
+use ::aws_lc_rs::digest;
 use mailrook_dns::tlsa::TlsaMatchingType;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PublicKeyData as _,
@@ -81,8 +81,8 @@ async fn shake(
     let mut chain = vec![host.end.clone()];
     chain.extend(with_ca.then(|| host.ca.clone()));
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(host.end_key.clone()));
-    let key = CertifiedKey::new(chain, ring::sign::any_supported_type(&key).unwrap());
-    let server = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let key = CertifiedKey::new(chain, aws_lc_rs::sign::any_supported_type(&key).unwrap());
+    let server = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rcgen::{CertificateParams, CertifiedIssuer, KeyPair, PublicKeyData as _};
 use rustls::{
     ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
 };
 use tokio::{
@@ -47,7 +47,7 @@ impl Certificate {
         let certificate: CertificateDer<'static> =
             params.signed_by(&key, ca).unwrap().der().clone();
         let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

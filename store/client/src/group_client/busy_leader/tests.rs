@@ -10,10 +10,10 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_call_context::with_busy_wait_limit;
 use mailrook_cluster::{ConsensusGroup, GroupError, GroupStatus, GroupWatch, RaftRole};
 use mailrook_kv::ReadView;
 use mailrook_store_api::StoreError;
+use mailrook_store_api::call_context::with_busy_wait_limit;
 use mailrook_test_network::MemoryNetworkHub;
 use mailrook_transport::RequestHandlers;
 use mailrook_types::NodeId;

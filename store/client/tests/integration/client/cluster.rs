@@ -17,7 +17,6 @@ use crate::client::rig::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_call_context::{StallObserver, with_stall_observer};
 use mailrook_cluster::{
     CommitPosition, ConsensusGroup, FreeSpaceSource, GroupChange, GroupError, GroupStatus,
     GroupWatch, Node, NodeEnvironment, NodeOptions, RaftRole,
@@ -28,6 +27,7 @@ use mailrook_mailbox::{
     MaildropLockHolder,
 };
 use mailrook_meta::{MetaAnswer, MetaQuery};
+use mailrook_store_api::call_context::{StallObserver, with_stall_observer};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, DeliveryRequest, MailboxRecipient, MaildropLockOutcome,
     Mailstore, PreparedMessage, StoreError,

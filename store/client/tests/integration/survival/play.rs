@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mailrook_call_context::StaleReads;
 use mailrook_store_api::Mailstore;
+use mailrook_store_api::call_context::StaleReads;
 use mailrook_types::Feature;
 
 use crate::survival::{

@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_kv::StateMachine;
-use mailrook_sizing::MemoryShare;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
 use openraft::{

@@ -518,7 +518,7 @@ mod failing {
             let writes_left = AtomicU64::new(200);
             open_watched(dir, options, move || {
                 let one_less = |remaining: u64| remaining.checked_sub(1);
-                match writes_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less) {
+                match writes_left.try_update(Ordering::SeqCst, Ordering::SeqCst, one_less) {
                     Ok(_) => Ok(()),
                     Err(_) => Err(RaftLogError::other("writing", "the disk is gone")),
                 }

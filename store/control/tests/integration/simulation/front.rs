@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use mailrook_call_context::SharedBarrier;
 use mailrook_cluster::ConsensusGroup;
 use mailrook_mailbox::{AccountOperation, CommandRefusal, MailboxRef, shard_query};
 use mailrook_meta::{MetaCommand, MetaReply, NewAccount, NodeDescription};
+use mailrook_store_api::call_context::SharedBarrier;
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, OperationTracker, PreparedMessage, StoreError,
 };

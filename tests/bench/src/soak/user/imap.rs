@@ -5,7 +5,7 @@ use std::io;
 use mailrook_tests::client::{Imap, fetches, wire_error};
 use mailrook_tests::cluster::PORTS;
 use mailrook_tests::corpus::Message;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{INBOX, User, search_word};
 use crate::soak::tier::Read;

@@ -5,7 +5,7 @@ use std::io;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use mailrook_tests::client::{Conn, quoted, wire_error};
-use rand::Rng;
+use rand::RngExt;
 
 use super::User;
 use crate::soak::{MANAGESIEVE_PORT, ensure};

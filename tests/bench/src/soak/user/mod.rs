@@ -18,7 +18,7 @@ use mailrook_tests::harness::Account;
 use mailrook_tests::ledger::Ledger;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::outbound::OutboundLedger;
 use super::run::Run;

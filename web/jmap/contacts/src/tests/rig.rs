@@ -5,12 +5,12 @@ use std::{ops::Deref, sync::Arc};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_jmap::Id;
+use mailrook_jmap::uploads::UploadError;
 use mailrook_jmap_mail::{MailMethods, UploadSource};
 use mailrook_store_api::StoreFuture;
 use mailrook_store_memory::MemoryCluster;
 use mailrook_test_jmap::JmapRig;
 use mailrook_types::AccountId;
-use mailrook_uploads::UploadError;
 use serde_json::{Value, json};
 
 use crate::{CONTACTS_CAPABILITY, ContactMethods, Object};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use mailrook_jmap::uploads::UploadError;
 use mailrook_jmap::{
     Arguments, ByteBudget, CallContext, Id, Invocation, MethodError, MethodErrorType, SetError,
     SetErrorType,
 };
-use mailrook_uploads::UploadError;
 use serde_json::json;
 
 use crate::{MailMethods, account::MailAccount, error::store_set_error};

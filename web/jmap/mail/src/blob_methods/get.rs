@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use aws_lc_rs::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512, digest};
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use futures::StreamExt;
 use mailrook_jmap::{
     Arguments, ByteBudget, CallContext, Id, Invocation, MethodError, MethodErrorType,
 };
-use ring::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512, digest};
 use serde_json::{Map, Value, json};
 
 use super::take_ids;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
+use mailrook_jmap::uploads::UploadError;
 use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, MethodErrorType, SetError,
     SetErrorType,
 };
-use mailrook_uploads::UploadError;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

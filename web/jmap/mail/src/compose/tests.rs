@@ -136,7 +136,7 @@ fn parameters_of_a_type_go_into_content_type() {
     let email = json!({"bodyStructure": part, "bodyValues": {"c": {"value": "BEGIN:VCALENDAR"}}});
     let raw = write(email, &[]);
     let message = mail_parser::MessageParser::new().parse(&raw).unwrap();
-    let content_type = mail_parser::MimeHeaders::content_type(&message).unwrap();
+    let content_type = message.content_type().unwrap();
     assert_eq!(content_type.subtype(), Some("calendar"));
     assert_eq!(content_type.attribute("method"), Some("REPLY"));
     assert_eq!(content_type.attribute("charset"), Some("utf-8"));

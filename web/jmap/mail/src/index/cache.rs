@@ -9,8 +9,8 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     Mailstore, StoreError,
     shard::{EmailLocation, EmailRecord, MessageIndexEntry},

@@ -12,9 +12,9 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
     SetErrorType, SetResponse, sort_creations,
 };
+use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_namespaces::{NamespaceLayout, check_new_name};
 use mailrook_sharing::guest_access::owner_prefix;
-use mailrook_special_use::SpecialUseChange;
 use mailrook_store_api::{
     MailstoreCalls, OperationTracker,
     meta::PolicySubject,

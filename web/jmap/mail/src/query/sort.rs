@@ -2,11 +2,11 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_jmap::{Comparator, MethodError, MethodErrorType};
 use mailrook_search::{SortField, collation_key, sort_text};
 use mailrook_search_text::fold;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError, strip_localized_prefixes};
 use mailrook_types::{AccountId, MessageId, ThreadId};
 

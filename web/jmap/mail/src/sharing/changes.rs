@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_jmap::{MethodError, MethodErrorType};
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::shard::{EmailChanges, EmailRecord, MailboxChanges};
 use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId, Uid};
 

@@ -416,8 +416,8 @@ async fn upload_limit_spares_the_retry_of_a_successful_creation() {
 
 #[tokio::test]
 async fn upload_limit_refuses_creations_and_files() {
+    use mailrook_jmap::uploads::{UploadError, UploadedFiles};
     use mailrook_store_api::{StoreError, budget::MemoryPool};
-    use mailrook_uploads::{UploadError, UploadedFiles};
 
     let rig = Rig::new().await;
     rig.upload("Um", MESSAGE.as_bytes());

@@ -5,6 +5,7 @@ use std::{collections::HashMap, ops::Deref, sync::Arc};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_bayes::{JunkClassifier, JunkTrainer};
+use mailrook_jmap::uploads::UploadError;
 use mailrook_jmap::{CORE_CAPABILITY, Id};
 use mailrook_store_api::{
     StoreFuture, default_mailboxes,
@@ -13,7 +14,6 @@ use mailrook_store_api::{
 use mailrook_store_memory::MemoryCluster;
 use mailrook_test_jmap::JmapRig;
 use mailrook_types::AccountId;
-use mailrook_uploads::UploadError;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Clients' habits with the trash and the other default mailboxes.
 
-use mailrook_special_use::SpecialUseChange;
+use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, QuotaLimit};
 use serde_json::{Value, json};
 

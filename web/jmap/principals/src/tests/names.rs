@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use mailrook_display_name::DisplayName;
+use mailrook_directory::display_name::DisplayName;
 use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::Feature;
 use serde_json::{Value, json};

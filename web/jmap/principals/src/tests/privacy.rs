@@ -1,6 +1,6 @@
 //! Principals outside the lookup: other domains, disabled accounts, and sites without a lookup.
 
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{Share, acl_group_key};
 use mailrook_store_api::{
     meta::{MetaCommand, PolicySubject},

@@ -10,7 +10,7 @@ use std::{
 
 use mailrook_account_sync::Link;
 use mailrook_jmap::{CORE_CAPABILITY, Id, SharedAccount};
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, PolicySubject},

@@ -4,6 +4,7 @@ use std::{collections::HashMap, ops::Deref, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_jmap::uploads::UploadError;
 use mailrook_jmap::{CORE_CAPABILITY, Id};
 use mailrook_jmap_mail::{BlobMethods, MailMethods, UploadSource};
 use mailrook_sieve_store::{SieveConfig, SieveStore};
@@ -11,7 +12,6 @@ use mailrook_store_api::StoreFuture;
 use mailrook_store_memory::MemoryCluster;
 use mailrook_test_jmap::JmapRig;
 use mailrook_types::AccountId;
-use mailrook_uploads::UploadError;
 use parking_lot::Mutex;
 
 use crate::{FILTERS_CAPABILITY, ScriptBlobs, SieveMethods, SieveServices};

@@ -1,6 +1,6 @@
 //! Identities for addresses that an administrator has granted.
 
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{SendAs, grant_key};
 use mailrook_store_api::meta::{PolicyKind, PolicySubject};
 

@@ -1,7 +1,7 @@
 //! The shared name and signature of a team mailbox.
 
-use mailrook_display_name::DisplayName;
-use mailrook_policies as policies;
+use mailrook_directory::display_name::DisplayName;
+use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{SendAs, Share, grant_key};
 use mailrook_store_api::meta::{PolicyKind, PolicySubject};
 use mailrook_types::{Feature, Rights};

@@ -1,12 +1,12 @@
 //! Push subscriptions, with a push service in memory and a paused clock.
 
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_auth::BrowserLogin;
 use mailrook_shared_state::table_ids::PUSH;
 use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Feature, SystemFlags};
 use parking_lot::Mutex;
-use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use tokio::time::{Instant, sleep};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Encryption of push messages (RFC 8291), as one record of the coding `aes128gcm` (RFC 8188).
 
-use ring::{
+use aws_lc_rs::{
     aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
     agreement::{ECDH_P256, EphemeralPrivateKey, UnparsedPublicKey, agree_ephemeral},
     error::Unspecified,
@@ -36,9 +36,9 @@ impl PushKeys {
         let private_key = EphemeralPrivateKey::generate(&ECDH_P256, &random)?;
         let sender = private_key.compute_public_key()?;
         let device = UnparsedPublicKey::new(&ECDH_P256, &self.public_key);
-        agree_ephemeral(private_key, &device, |secret| {
+        agree_ephemeral(private_key, device, Unspecified, |secret| {
             self.seal(secret, sender.as_ref(), &salt, plaintext)
-        })?
+        })
     }
 
     /// Derives the key and the nonce (RFC 8291 §3.4), and returns the header with the record.
@@ -112,11 +112,13 @@ mod tests {
         let message = keys.encrypt(&plaintext).unwrap();
         assert_eq!(message.len(), 4_096);
         let (salt, sender) = (&message[..16], &message[21..86]);
-        let sealed =
-            agree_ephemeral(device, &UnparsedPublicKey::new(&ECDH_P256, sender), |secret| {
-                keys.seal(secret, sender, salt, &plaintext)
-            });
-        assert_eq!(sealed.unwrap().unwrap(), message);
+        let sealed = agree_ephemeral(
+            device,
+            UnparsedPublicKey::new(&ECDH_P256, sender),
+            Unspecified,
+            |secret| keys.seal(secret, sender, salt, &plaintext),
+        );
+        assert_eq!(sealed.unwrap(), message);
         let next = keys.encrypt(&plaintext).unwrap();
         assert!(next[..16] != *salt && next[21..86] != *sender);
     }

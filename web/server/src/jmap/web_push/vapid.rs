@@ -3,16 +3,16 @@
 
 use std::{collections::HashMap, time::Duration};
 
+use aws_lc_rs::{
+    error::Unspecified,
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_shared_state::{Codec, Swap, Table, table_ids::PUSH};
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
-use ring::{
-    error::Unspecified,
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
-};
 use serde_json::json;
 
 /// The signing key as a PKCS #8 document.
@@ -45,7 +45,7 @@ impl VapidKey {
             None => create(tables).await?,
         };
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let pair = EcdsaKeyPair::from_pkcs8(algorithm, &document, &SystemRandom::new());
+        let pair = EcdsaKeyPair::from_pkcs8(algorithm, &document);
         let invalid = |error| StoreError::Internal(format!("invalid VAPID key: {error}"));
         Ok(VapidKey { pair: pair.map_err(invalid)?, tokens: Mutex::default() })
     }

@@ -179,7 +179,7 @@ impl Hold {
     /// Returns once the command may continue.
     pub async fn pass(&self) {
         let (order, less_one) = (Ordering::SeqCst, |left: u32| left.checked_sub(1));
-        if self.next.fetch_update(order, order, less_one).is_ok() {
+        if self.next.try_update(order, order, less_one).is_ok() {
             self.held.notify_one();
             self.release.notified().await;
         }

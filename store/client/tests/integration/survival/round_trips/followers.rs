@@ -1,8 +1,8 @@
 //! Round trips of single commands at a follower, and the limits of its local reads.
 
-use mailrook_call_context::StaleReads;
 use mailrook_meta::{FeatureLevels, MetaCommand, MetaReply, NodeDescription};
 use mailrook_store_api::AccountDirectory;
+use mailrook_store_api::call_context::StaleReads;
 use mailrook_types::{Feature, Timestamp};
 use tokio::time::sleep;
 

@@ -1,7 +1,7 @@
 //! Kept mail, which only its owner's `DeletedEmail` methods reach.
 
 use mailrook_jmap::{Id, SharedAccount};
-use mailrook_retention::{Autoexpunge, apply_retention};
+use mailrook_limits::retention::{Autoexpunge, apply_retention};
 use mailrook_store_api::{meta::PolicyKey, shard::KEPT_MAILBOX_ID};
 use mailrook_test_jmap::jmap_id;
 use mailrook_types::{Uid, UidSet};

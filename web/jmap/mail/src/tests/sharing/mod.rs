@@ -10,7 +10,7 @@ mod share_with;
 use std::sync::Arc;
 
 use mailrook_jmap_principals::account_principal_id;
-use mailrook_policies as policies;
+use mailrook_shared_state::policies;
 use mailrook_sharing::{
     ShareAudience, SharingOwners,
     delegation::{Share, grant_key},
