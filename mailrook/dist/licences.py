@@ -24,7 +24,9 @@ BROUGHT = [
     ("lz4-sys", "LZ4", "BSD-2-Clause", "liblz4/lib/LICENSE"),
     ("zstd-sys", "Zstandard", "BSD-3-Clause", "zstd/LICENSE"),
     ("tikv-jemalloc-sys", "jemalloc", "BSD-2-Clause", "jemalloc/COPYING"),
-    ("ring", "fiat-crypto", "MIT", "third_party/fiat/LICENSE"),
+    # Its licence file also covers BoringSSL, OpenSSL, mlkem-native, s2n-bignum and Jitter Entropy.
+    ("aws-lc-sys", "AWS-LC", "Apache-2.0", "aws-lc/LICENSE"),
+    ("aws-lc-sys", "fiat-crypto, in AWS-LC", "MIT", "aws-lc/third_party/fiat/LICENSE"),
 ]
 
 # The same for the webmail's packages.

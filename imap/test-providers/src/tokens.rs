@@ -6,15 +6,17 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use aws_lc_rs::signature::{RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
+use aws_lc_rs::{
+    encoding::AsDer,
+    rsa::KeySize,
+    signature::{KeyPair, RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey},
+};
 use base64::{
     Engine,
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
-use getrandom::SysRng;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
-use rsa::pkcs8::EncodePrivateKey;
 use serde_json::{Value, json};
 
 use super::{CLIENT_ID, CLIENT_SECRET, Provider, State};
@@ -24,17 +26,14 @@ const SERVICE_ACCOUNT: &str = "migration@example.iam.gserviceaccount.com";
 const MAIL_SCOPE: &str = "https://mail.google.com/";
 const ADMIN_SCOPE: &str = "https://www.googleapis.com/auth/gmail.imap_admin";
 
-/// The service account's key, in PKCS #8.
-static KEY: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let key = rsa::PrivateKey::new(&mut SysRng, 2048).expect("2,048 bits are a valid size");
-    let document = key.to_pkcs8_der().expect("the key is valid");
-    document.as_bytes().to_vec()
-});
+/// The service account's key.
+static KEY: LazyLock<RsaKeyPair> =
+    LazyLock::new(|| RsaKeyPair::generate(KeySize::Rsa2048).expect("random bytes"));
 
 type Form = HashMap<String, String>;
 
 pub(super) fn google_key_file(token_url: &str) -> String {
-    let key = BASE64_STANDARD.encode(&*KEY);
+    let key = BASE64_STANDARD.encode(KEY.as_der().expect("the key is valid").as_ref());
     let file = json!({
         "type": "service_account",
         "client_email": SERVICE_ACCOUNT,
@@ -110,8 +109,7 @@ fn issue(state: &mut State, form: &Form) -> (&'static str, Value) {
 /// Returns the user of a valid assertion (RFC 7523 §3), and true if it asks for the admin scope.
 fn subject(jwt: &str, audience: &str) -> Option<(String, bool)> {
     let (message, signature) = jwt.rsplit_once('.')?;
-    let key = RsaKeyPair::from_pkcs8(&KEY).ok()?;
-    let public = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, key.public().as_ref());
+    let public = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, KEY.public_key().as_ref());
     let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
     public.verify(message.as_bytes(), &signature).ok()?;
     let claims = BASE64_URL_SAFE_NO_PAD.decode(message.split_once('.')?.1).ok()?;

@@ -5,10 +5,12 @@ use aws_lc_rs::{
     hkdf, hmac,
 };
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 use zeroize::Zeroizing;
 
-use super::{AgeError, Identity, PayloadKey, Recipient};
+use super::{
+    AgeError, Identity, PayloadKey, Recipient,
+    key::{public_key, shared_secret},
+};
 
 const VERSION_LINE: &str = "age-encryption.org/v1\n";
 const X25519_INFO: &[u8] = b"age-encryption.org/v1/X25519";
@@ -23,8 +25,8 @@ pub(super) fn new_header(recipients: &[Recipient]) -> (Vec<u8>, PayloadKey) {
     let mut header = VERSION_LINE.to_owned();
     for recipient in recipients {
         let ephemeral = Zeroizing::new(random::<32>());
-        let share = x25519(*ephemeral, X25519_BASEPOINT_BYTES);
-        let shared = Zeroizing::new(x25519(*ephemeral, recipient.0));
+        let share = public_key(&ephemeral);
+        let shared = shared_secret(&ephemeral, &recipient.0).expect("no recipient has low order");
         let mut wrapped = file_key.to_vec();
         wrapping_key(&shared, &share, &recipient.0)
             .seal_in_place_append_tag(zero_nonce(), Aad::empty(), &mut wrapped)
@@ -98,10 +100,7 @@ fn unwrap_file_key(
     let share: [u8; 32] = decode(share)?.try_into().map_err(|_| AgeError::Malformed)?;
     let wrapped = decode(body)?;
     for (secret, public) in identity.keys() {
-        let shared = Zeroizing::new(x25519(*secret, share));
-        if *shared == [0; 32] {
-            return Err(AgeError::Malformed);
-        }
+        let shared = shared_secret(secret, &share).ok_or(AgeError::Malformed)?;
         let mut wrapped = Zeroizing::new(wrapped.clone());
         let key = wrapping_key(&shared, &share, &public);
         if let Ok(key) = key.open_in_place(zero_nonce(), Aad::empty(), &mut wrapped) {

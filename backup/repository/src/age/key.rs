@@ -2,10 +2,10 @@
 
 use std::{fmt, str::FromStr};
 
+use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use bech32::{Bech32, Hrp, primitives::decode::CheckedHrpstring};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 use zeroize::Zeroizing;
 
 const RECIPIENT_PREFIX: &str = "age";
@@ -55,8 +55,8 @@ impl FromStr for Recipient {
             return Err(KeyError::SecretForPublic);
         }
         match from_bech32(RECIPIENT_PREFIX, text) {
-            Some(key) => Ok(Recipient(*key)),
-            None => Err(KeyError::Recipient(text.chars().take(100).collect())),
+            Some(key) if shared_secret(&[1; 32], &key).is_some() => Ok(Recipient(*key)),
+            _ => Err(KeyError::Recipient(text.chars().take(100).collect())),
         }
     }
 }
@@ -121,7 +121,7 @@ impl Identity {
 
     /// Returns the public key that belongs to the first secret key.
     pub fn recipient(&self) -> Recipient {
-        Recipient(x25519(*self.0[0], X25519_BASEPOINT_BYTES))
+        Recipient(public_key(&self.0[0]))
     }
 
     /// Fingerprints of all keys in this identity.
@@ -131,7 +131,7 @@ impl Identity {
 
     /// Each secret key with its public key.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&[u8; 32], [u8; 32])> {
-        self.0.iter().map(|secret| (&**secret, x25519(**secret, X25519_BASEPOINT_BYTES)))
+        self.0.iter().map(|secret| (&**secret, public_key(secret)))
     }
 }
 
@@ -139,6 +139,22 @@ impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Identity(…)")
     }
+}
+
+fn private_key(secret: &[u8; 32]) -> PrivateKey {
+    PrivateKey::from_private_key(&X25519, secret).expect("any 32 bytes are an X25519 key")
+}
+
+pub(super) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
+    let public = private_key(secret).compute_public_key().expect("X25519 keys have a public key");
+    public.as_ref().try_into().expect("X25519 keys are 32 bytes long")
+}
+
+/// X25519 key agreement. Returns `None` for a public key of low order, whatever the secret key.
+pub(super) fn shared_secret(secret: &[u8; 32], public: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
+    let public = UnparsedPublicKey::new(&X25519, public);
+    let copy = |shared: &[u8]| <[u8; 32]>::try_from(shared).map(Zeroizing::new).map_err(drop);
+    agree(&private_key(secret), public, (), copy).ok()
 }
 
 /// Random bytes for a key.
@@ -184,6 +200,12 @@ mod tests {
         assert_eq!(text.parse(), Ok(identity.recipient()));
         assert_eq!(identity.secret_text().len(), 74);
         assert!(!format!("{identity:?}").contains("AGE"));
+    }
+
+    #[test]
+    fn public_key_of_low_order_is_refused() {
+        let text = to_bech32(RECIPIENT_PREFIX, &[0; 32]);
+        assert_eq!(text.parse::<Recipient>(), Err(KeyError::Recipient(text)));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Files in the age format (<https://age-encryption.org/v1>), for X25519 recipients.
 //!
 //! The `age` crate is not used: it pulls in forty dependencies, mostly for localization, and cannot
-//! map a plaintext range to a ciphertext range. The format is small, and `ring` encrypts faster.
+//! map a plaintext range to a ciphertext range. The format is small, and AWS-LC encrypts faster.
 //! Tests check interoperability with the reference implementation.
 
 mod header;

@@ -4,14 +4,12 @@ use std::fmt;
 
 use aws_lc_rs::{
     digest::{SHA256, digest},
+    encoding::AsDer,
     rand::SystemRandom,
+    rsa::KeySize,
     signature::{Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use rsa::{
-    pkcs1::DecodeRsaPublicKey,
-    pkcs8::{EncodePrivateKey, EncodePublicKey},
-};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
@@ -19,13 +17,13 @@ use super::{DkimAlgorithm, DkimKeyError, key_file};
 
 /// Size of generated RSA keys. RFC 8301 §3.2: at least 2,048 bits. Longer keys need more strings in
 /// a TXT record, and make signing slower.
-const RSA_BITS: usize = 2_048;
+const RSA_SIZE: KeySize = KeySize::Rsa2048;
 
 /// Private key in PKCS #8. Memory is wiped on drop, and `Debug` does not show the key.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct PrivateKey(Zeroizing<Vec<u8>>);
 
-/// Private key loaded for signing. Ring offers no way to wipe it from memory.
+/// Private key loaded for signing.
 pub(crate) enum SigningKey {
     Rsa(Box<RsaKeyPair>),
     Ed25519(Ed25519KeyPair),
@@ -37,10 +35,8 @@ impl PrivateKey {
         let failed = |_| DkimKeyError::Generation;
         let octets = match algorithm {
             DkimAlgorithm::Rsa => {
-                let key = rsa::PrivateKey::new(&mut getrandom::SysRng, RSA_BITS);
-                let key = key.map_err(|_| DkimKeyError::Generation)?;
-                let encoded = key.to_pkcs8_der().map_err(|_| DkimKeyError::Generation)?;
-                encoded.as_bytes().to_vec()
+                let key = RsaKeyPair::generate(RSA_SIZE).map_err(failed)?;
+                key.as_der().map_err(failed)?.as_ref().to_vec()
             }
             DkimAlgorithm::Ed25519 => {
                 let encoded = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new());
@@ -60,15 +56,13 @@ impl PrivateKey {
         &self,
         algorithm: DkimAlgorithm,
     ) -> Result<SigningKey, DkimKeyError> {
-        let unreadable = |_| DkimKeyError::Unreadable;
-        match algorithm {
-            DkimAlgorithm::Rsa => RsaKeyPair::from_pkcs8(&self.0)
-                .map(|pair| SigningKey::Rsa(Box::new(pair)))
-                .map_err(unreadable),
-            DkimAlgorithm::Ed25519 => Ed25519KeyPair::from_pkcs8_maybe_unchecked(&self.0)
-                .map(SigningKey::Ed25519)
-                .map_err(unreadable),
-        }
+        let key = match algorithm {
+            DkimAlgorithm::Rsa => {
+                RsaKeyPair::from_pkcs8(&self.0).ok().map(Box::new).map(SigningKey::Rsa)
+            }
+            DkimAlgorithm::Ed25519 => key_file::parse_ed25519(&self.0).map(SigningKey::Ed25519),
+        };
+        key.ok_or(DkimKeyError::Unreadable)
     }
 }
 
@@ -77,10 +71,8 @@ impl SigningKey {
     pub(crate) fn public(&self) -> Result<String, DkimKeyError> {
         let octets = match self {
             SigningKey::Rsa(pair) => {
-                let key = rsa::PublicKey::from_pkcs1_der(pair.public_key().as_ref());
-                let key = key.map_err(|_| DkimKeyError::Unreadable)?;
-                let encoded = key.to_public_key_der().map_err(|_| DkimKeyError::Unreadable)?;
-                encoded.into_vec()
+                let encoded = pair.public_key().as_der().map_err(|_| DkimKeyError::Unreadable)?;
+                encoded.as_ref().to_vec()
             }
             SigningKey::Ed25519(pair) => pair.public_key().as_ref().to_vec(),
         };
@@ -92,7 +84,7 @@ impl SigningKey {
     pub(crate) fn sign(&self, octets: &[u8]) -> Option<String> {
         let signature = match self {
             SigningKey::Rsa(pair) => {
-                let mut signature = vec![0; pair.public().modulus_len()];
+                let mut signature = vec![0; pair.public_modulus_len()];
                 let random = SystemRandom::new();
                 pair.sign(&RSA_PKCS1_SHA256, &random, octets, &mut signature).ok()?;
                 signature
@@ -129,7 +121,6 @@ impl<'de> Deserialize<'de> for PrivateKey {
 mod tests {
     use super::*;
 
-    /// One library generates the keys, and another one, with its own rules for them, signs.
     #[test]
     fn generated_rsa_keys_can_sign_and_survive_an_import_unchanged() {
         for _ in 0..if std::env::var_os("MAILROOK_LONG").is_some() { 200 } else { 4 } {
@@ -139,5 +130,17 @@ mod tests {
             assert!(signing_key.public().unwrap().starts_with("MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8A"));
             assert!(PrivateKey::parse(&STANDARD.encode(&*key.0)).unwrap().1 == key);
         }
+    }
+
+    /// Signers built on ring 0.16 wrote this encoding, and imported keys are stored as they came.
+    #[test]
+    fn ed25519_keys_with_an_explicit_public_key_tag_can_sign() {
+        let key = PrivateKey::generate(DkimAlgorithm::Ed25519).unwrap();
+        let (seed, public) = (&key.0[16..48], &key.0[51..]);
+        let octets =
+            [&b"\x30\x53"[..], &key.0[2..16], seed, b"\xa1\x23\x03\x21\x00", public].concat();
+        let (algorithm, imported) = PrivateKey::parse(&STANDARD.encode(octets)).unwrap();
+        let signing_key = imported.to_signing_key(algorithm).unwrap();
+        assert_eq!(signing_key.public().unwrap(), STANDARD.encode(public));
     }
 }
