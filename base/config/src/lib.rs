@@ -111,7 +111,7 @@ pub use rewrite::{RewriteConfig, RewriteScope};
 pub use route_shaping::{MailRouteSender, MailRouteShaping, MessageRate};
 pub use search::SearchConfig;
 pub use shared_settings::SharedSettings;
-pub use sieve::{SieveConfig, parse_time_zone};
+pub use sieve::{NamedTimeZone, SieveConfig, parse_time_zone};
 pub use site::{SiteSettingChange, SiteSettings};
 pub use smtp::{BareNewlineConfig, SmtpConfig};
 pub use smtp_client::{ClientPattern, ClientPreset, SigningDomain, SmtpClientConfig};

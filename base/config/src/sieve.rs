@@ -1,7 +1,7 @@
 //! Table `[sieve]`: limits of Sieve scripts, vacation and forwarding.
 
-use chrono_tz::{TZ_VARIANTS, Tz};
-use serde::Serialize;
+use jiff::tz::TimeZone;
+use serde::{Serialize, Serializer};
 
 use super::{
     declaration::{defaults, settings},
@@ -30,8 +30,8 @@ settings! {
         /// Allows forwarding and redirects to addresses outside the cluster's domains.
         remote_forwarding: bool = true, boolean, agree(Front), reloadable;
         /// Time zone of `date` and `currentdate` tests that have no `:zone`: an IANA name such as
-        /// `"Europe/Berlin"`. Daylight saving time applies.
-        time_zone: Tz = "UTC", parsed_string(parse_time_zone), agree(Front), reloadable;
+        /// `"Europe/Berlin"`. Its rules come from the system's time zone database.
+        time_zone: NamedTimeZone = "UTC", parsed_string(parse_time_zone), agree(Front), reloadable;
     }
 }
 
@@ -41,11 +41,47 @@ impl Default for SieveConfig {
     }
 }
 
-/// Parses an IANA zone name, in any case.
-pub fn parse_time_zone(text: &str) -> Result<Tz, String> {
-    let mut zones = TZ_VARIANTS.iter().copied();
-    zones.find(|zone| zone.name().eq_ignore_ascii_case(text)).ok_or_else(|| {
-        format!("{text:?} is not a time zone; use an IANA name such as \"Europe/Berlin\"")
+/// Zone of the system's time zone database.
+#[derive(Clone, Debug)]
+pub struct NamedTimeZone(TimeZone);
+
+impl NamedTimeZone {
+    /// Current rules of the zone, so that an update of the database needs no restart. A zone that
+    /// has left the database keeps its earlier rules.
+    pub fn rules(&self) -> TimeZone {
+        TimeZone::get(self.name()).unwrap_or_else(|_| self.0.clone())
+    }
+
+    fn name(&self) -> &str {
+        self.0.iana_name().unwrap_or_default()
+    }
+}
+
+impl PartialEq for NamedTimeZone {
+    fn eq(&self, other: &NamedTimeZone) -> bool {
+        self.name() == other.name()
+    }
+}
+
+impl Eq for NamedTimeZone {}
+
+impl Serialize for NamedTimeZone {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+/// Looks up an IANA zone name, in any case. The default, UTC, needs no database.
+pub fn parse_time_zone(text: &str) -> Result<NamedTimeZone, String> {
+    let zone = match text.eq_ignore_ascii_case("UTC") {
+        true => Some(TimeZone::UTC),
+        false => TimeZone::get(text).ok().filter(|zone| !zone.is_unknown()),
+    };
+    zone.map(NamedTimeZone).ok_or_else(|| {
+        format!(
+            "{text:?} is not in this machine's time zone database; use an IANA name such as \
+             \"Europe/Berlin\", and check that tzdata is installed"
+        )
     })
 }
 
@@ -55,11 +91,10 @@ mod tests {
 
     #[test]
     fn time_zone_is_an_iana_name() {
-        assert_eq!(SieveConfig::default().time_zone, Tz::UTC);
-        assert_eq!(parse_time_zone("europe/berlin"), Ok(Tz::Europe__Berlin));
-        assert!(parse_time_zone("America/Coyhaique").is_ok(), "new in tzdata 2025b");
-        for text in ["", "Berlin", "+01:00", "PST"] {
-            assert!(parse_time_zone(text).unwrap_err().contains("IANA name"));
+        assert_eq!(SieveConfig::default().time_zone.name(), "UTC");
+        assert_eq!(parse_time_zone("europe/berlin").unwrap().name(), "Europe/Berlin");
+        for text in ["", "Berlin", "+01:00", "PST", "Etc/Unknown", "../../../etc/localtime"] {
+            assert!(parse_time_zone(text).unwrap_err().contains("IANA name"), "{text}");
         }
     }
 }

@@ -140,7 +140,7 @@ impl Attempt<'_> {
             host: self.service.dependencies.hostname.to_string(),
             domain: self.recipient.owner.domain.to_string(),
             now: self.now.0.div_euclid(1000),
-            zone: self.service.dependencies.store.config().time_zone,
+            zone: self.service.dependencies.store.config().time_zone.rules(),
             spam_percent: match self.recipient.is_junk {
                 true => Some(100),
                 // The recipient's own Bayesian model can overrule the site's score.
@@ -264,7 +264,7 @@ impl Job {
             },
             environment: Environment {
                 now: self.now,
-                zone: self.zone,
+                zone: &self.zone,
                 spam_percent: self.spam_percent,
                 items: &items,
                 subaddress_separators: &self.delimiters,

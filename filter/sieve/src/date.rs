@@ -1,6 +1,6 @@
 //! Date parts and time zones (RFC 5260 §4).
 
-use chrono::{DateTime, Datelike, Offset, Timelike};
+use chrono::{DateTime, Datelike, Timelike};
 
 use crate::Tz;
 use crate::bytes::quoted;
@@ -23,9 +23,8 @@ pub(crate) fn parse_zone(text: &[u8]) -> Result<i32, String> {
 }
 
 /// Returns the offset that `zone` has at a time, in minutes east of UTC.
-pub(crate) fn offset_minutes(zone: Tz, seconds: i64) -> i32 {
-    let local = DateTime::from_timestamp(seconds, 0).map(|time| time.with_timezone(&zone));
-    local.map_or(0, |local| local.offset().fix().local_minus_utc() / 60)
+pub(crate) fn offset_minutes(zone: &Tz, seconds: i64) -> i32 {
+    jiff::Timestamp::from_second(seconds).map_or(0, |time| zone.to_offset(time).seconds() / 60)
 }
 
 /// Formats a part of a time (§4.2); `None` if the part is unknown or the time out of range.

@@ -78,7 +78,7 @@ pub struct Environment<'a> {
     /// Seconds since the Unix epoch.
     pub now: i64,
     /// Local time zone (RFC 5260 §4.1); UTC by default.
-    pub zone: Tz,
+    pub zone: &'a Tz,
     /// Spam likelihood from 0 to 100 (RFC 5235); `None` if the message was not tested.
     pub spam_percent: Option<u8>,
     /// Characters that each separate user from detail (RFC 5233); `+` by default.
@@ -92,9 +92,10 @@ pub struct Environment<'a> {
 
 impl Default for Environment<'_> {
     fn default() -> Self {
+        static UTC: Tz = Tz::UTC;
         Self {
             now: 0,
-            zone: Tz::UTC,
+            zone: &UTC,
             spam_percent: None,
             subaddress_separators: "+",
             recipient_user: "",

@@ -50,12 +50,12 @@ mod tests;
 
 pub use action::{Action, ActionKind, Notify, Store, Vacation};
 pub use capability::{CAPABILITIES, NOTIFY_METHODS, UNICODE_CASEMAP};
-pub use chrono_tz::Tz;
 pub use compiler::compile;
 pub use diagnostic::{CompileErrors, Diagnostic};
 pub use facts::{Facts, Need, Question, ScriptRef};
 pub use input::{ChainEntry, Envelope, Environment, Input};
 pub use interpreter::run;
+pub use jiff::tz::TimeZone as Tz;
 pub use limits::Limits;
 pub use message::Message;
 pub use outcome::{DuplicateId, DuplicateRecord, Outcome, Run, RuntimeError, TraceEntry};

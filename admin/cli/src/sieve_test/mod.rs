@@ -8,8 +8,8 @@ mod spam;
 
 use std::path::{Path, PathBuf};
 
-use chrono::Utc;
 use clap::Args;
+use mailrook_config::NamedTimeZone;
 use mailrook_sieve::{ChainEntry, Envelope, Facts, Input, Message, Need, Outcome, Run, Script, Tz};
 use mailrook_sieve_mail::{SenderTrust, Trigger};
 use mailrook_types::{Address, MailboxName, RecipientDelimiters, ReversePath, Timestamp};
@@ -59,7 +59,7 @@ pub struct Arguments {
     now: Option<String>,
     /// Time zone of the date tests, as in the setting `sieve.time_zone`
     #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = mailrook_config::parse_time_zone)]
-    time_zone: Tz,
+    time_zone: NamedTimeZone,
     /// Write the messages that would be stored or sent to this directory
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -75,7 +75,7 @@ impl Arguments {
 /// Runs the command. The report is printed even if the test fails.
 pub fn run(arguments: &Arguments, output: &Output) -> Result<(), CliError> {
     let now = match &arguments.now {
-        Some(text) => parse_time(text, arguments.time_zone).map_err(CliError::Usage)?,
+        Some(text) => parse_time(text, &arguments.time_zone.rules()).map_err(CliError::Usage)?,
         None => Timestamp::now(),
     };
     let mut report = Report::default();
@@ -142,9 +142,10 @@ fn evaluate(
     let domain = trigger.owner.domain.as_str();
     let items = [("domain", domain), ("host", domain)];
     let delimiters = String::from_iter(arguments.delimiter.chars());
+    let zone = arguments.time_zone.rules();
     let mut input = Input::new(message, envelope, trigger.now.as_secs());
     input.environment.items = &items;
-    input.environment.zone = arguments.time_zone;
+    input.environment.zone = &zone;
     input.environment.spam_percent = account.spam.percent;
     input.environment.subaddress_separators = &delimiters;
     input.environment.recipient_user = trigger.owner.local.as_str();
@@ -190,10 +191,14 @@ fn parse_address(text: &str) -> Result<Address, String> {
 }
 
 /// Parses a delivery time. Without an offset, it is in `zone`.
-fn parse_time(text: &str, zone: Tz) -> Result<Timestamp, String> {
-    let now = Utc::now().with_timezone(&zone);
-    let time = crate::vacation::parse_time(text, false, &now, now.date_naive())?;
-    Ok(Timestamp::from_secs(time.timestamp()))
+fn parse_time(text: &str, zone: &Tz) -> Result<Timestamp, String> {
+    let time = text.trim().parse().or_else(|_| zone.to_timestamp(text.trim().parse()?));
+    time.map(|time| Timestamp::from_secs(time.as_second())).map_err(|_| {
+        format!(
+            "{text:?} is not a valid date: use a form such as 2026-12-24, \"2026-12-24 17:00\" or \
+             2026-12-24T17:00:00+01:00"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -210,18 +215,18 @@ mod tests {
             "2026-12-24T01:00:00+01:00",
         ] {
             assert_eq!(
-                parse_time(text, Tz::UTC),
+                parse_time(text, &Tz::UTC),
                 Ok(Timestamp::from_secs(1_798_070_400)),
                 "{text}"
             );
         }
-        assert!(parse_time("01/02/2026", Tz::UTC).is_err());
+        assert!(parse_time("01/02/2026", &Tz::UTC).is_err());
     }
 
     #[test]
     fn times_without_an_offset_are_in_the_given_zone() {
         assert_eq!(
-            parse_time("2026-12-24 01:00", Tz::Europe__Berlin),
+            parse_time("2026-12-24 01:00", &Tz::get("Europe/Berlin").unwrap()),
             Ok(Timestamp::from_secs(1_798_070_400))
         );
     }

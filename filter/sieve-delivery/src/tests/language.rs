@@ -2,7 +2,6 @@
 
 use mailrook_directory::display_name::DisplayName;
 use mailrook_shared_state::policies;
-use mailrook_sieve::Tz;
 use mailrook_sieve_store::SieveConfig;
 use mailrook_store_api::{
     IDENTITIES_ANNOTATION, MailQueue, MailstoreCalls, decompress_chunk,
@@ -17,7 +16,10 @@ async fn scripts_run_in_the_time_zone_of_the_site() {
     let rig = Rig::new().await;
     let script = r#"require "date"; if currentdate "zone" "+0900" { fileinto "Archive"; }"#;
     rig.script(A, script).await;
-    let node = rig.node_with(SieveConfig { time_zone: Tz::Asia__Tokyo, ..SieveConfig::default() });
+    let node = rig.node_with(SieveConfig {
+        time_zone: mailrook_config::parse_time_zone("Asia/Tokyo").unwrap(),
+        ..SieveConfig::default()
+    });
     rig.deliver(&node, &mail(1)).await;
     assert_eq!(rig.count(A, "Archive").await, 1);
 }

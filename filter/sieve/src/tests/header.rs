@@ -102,7 +102,7 @@ fn dates_have_all_parts_and_zones() {
         currentdate :value "ge" "iso8601" "2026-03-01T00:00:00Z""#,
     );
     assert!(holds_with(r#"currentdate "hour" "13""#, MESSAGE, |input| {
-        input.environment.zone = Tz::Europe__Berlin
+        input.environment.zone = zone("Europe/Berlin")
     }));
 }
 
@@ -205,7 +205,7 @@ fn dates_use_the_offset_that_the_local_zone_has_at_that_time() {
         let in_los_angeles = |input: &mut Input<'_>| {
             // 2026-12-30 05:46 UTC.
             input.environment.now = 1_798_609_560;
-            input.environment.zone = Tz::America__Los_Angeles;
+            input.environment.zone = zone("America/Los_Angeles");
         };
         assert!(holds_with(test, raw, in_los_angeles), "{test}");
     }
@@ -222,4 +222,8 @@ fn envelope_to_tests_every_recipient_of_the_account() {
     let input = Input::new(&message, envelope, NOW);
     let outcome = done(&[ChainEntry::new("main", &script)], &input);
     assert_eq!(summary(&outcome), "discard");
+}
+
+fn zone(name: &str) -> &'static Tz {
+    Box::leak(Box::new(Tz::get(name).unwrap()))
 }

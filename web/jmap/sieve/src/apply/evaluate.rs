@@ -89,7 +89,7 @@ impl Evaluator {
             address: record.address.to_string(),
             delimiters: delimiters.map_err(store_error)?.chars().collect(),
             limits: sieve.run_limits(),
-            zone: sieve.config().time_zone,
+            zone: sieve.config().time_zone.rules(),
             steps: 0,
         })
     }
@@ -125,6 +125,7 @@ impl Evaluator {
         let from = trace_address(&header, "Return-Path", "<").unwrap_or_default();
         let to = trace_address(&header, "Received", "for <");
         let to = to.unwrap_or_else(|| self.address.clone());
+        let zone = self.zone.clone();
         let envelope = Envelope { from: &from, to: &to, ..Envelope::default() };
         let (delimiters, address) = (self.delimiters.clone(), self.address.clone());
         let user = address.rsplit_once('@').map(|(user, _)| user);
@@ -132,7 +133,7 @@ impl Evaluator {
         let mut input = Input::new(&message, envelope, email.received.as_secs());
         input.prefix = prefix;
         input.limits = self.limits;
-        input.environment.zone = self.zone;
+        input.environment.zone = &zone;
         input.environment.subaddress_separators = &delimiters;
         input.environment.recipient_user = user.filter(|user| !user.contains('+')).unwrap_or("");
         let outcome = self.run_to_end(&input);
