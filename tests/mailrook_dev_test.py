@@ -27,11 +27,12 @@ for target in "$CARGO_TARGET_DIR" "$MAILROOK_CACHE/released/target"; do
     chmod +x "$target/debug/mailrook"
 done
 """
+NODE = '[ $1 != --version ] || {{ echo {version}; exit; }}; mkdir -p "$2"; echo node {version} >&2'
 FAKES = {
     "bin/cargo": CARGO,
     "bin/id": "echo 1000",
     "bin/micromamba": 'mkdir -p "$5/lib" && touch "$5/lib/librocksdb.so"',
-    "bin/node": 'mkdir -p "$2"',
+    "bin/node": NODE.format(version="v26.0.0"),
     "bin/rustc": "echo rustc 9.0.0",
     "store/rocksdb/build.sh": "",
     "tests/clients/install.sh": "",
@@ -94,6 +95,15 @@ class Script(unittest.TestCase):
         self.assertIn("apt-get install --no-install-recommends g++ python3\n", output)
         self.assertIn("dnf install gcc-c++ python3\n", output)
         self.assertIn("pacman -S --needed gcc python\n", output)
+
+    def test_old_node_is_replaced_or_refused(self):
+        self.fake("bin/node", NODE.format(version="v18.20.4"))
+        self.fake("new-node", NODE.format(version="v26.10.0"))
+        self.path("bin/micromamba").unlink()
+        self.assertIn("https://nodejs.org", self.call("run", status=1))
+        fetch = f'mkdir -p "$5/bin" && cp {self.clone}/new-node "$5/bin/node"'
+        self.fake("bin/micromamba", f"{FAKES['bin/micromamba']} && {fetch}")
+        self.assertIn("node v26.10.0", self.call("run"))
 
     def test_setup_does_not_affect_release_builds(self):
         self.call("setup")

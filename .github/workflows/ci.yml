@@ -19,18 +19,18 @@ jobs:
     timeout-minutes: 120
     container:
       # Debian 12 with the workspace's rust-version.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The cluster tests need network namespaces and loop devices.
       options: --privileged --init --volume /dev:/dev
     env:
       MAILROOK_CACHE: /var/cache/mailrook
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -51,18 +51,18 @@ jobs:
   rustdoc:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       CARGO_INCREMENTAL: 0
       # As in `./mailrook-dev check --docs`.
       RUSTDOCFLAGS: -D warnings -A rustdoc::private_intra_doc_links
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none

@@ -27,7 +27,7 @@ jobs:
       DEBFULLNAME: ${{ vars.DEBFULLNAME }}
       DEBEMAIL: ${{ vars.DEBEMAIL }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: The tag matches the version in Cargo.toml
@@ -45,7 +45,7 @@ jobs:
             -t mailrook -t "mailrook:$version" .
           docker run --rm mailrook --version
           docker save mailrook | gzip >"$RUNNER_TEMP/release/mailrook-$version-image-$ARCHITECTURE.tar.gz"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           path: ${{ runner.temp }}/release
@@ -58,10 +58,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           path: release
           merge-multiple: true

@@ -5,23 +5,18 @@
 set -eu
 dir=${1:-${MAILROOK_CLIENTS_DIR:-$HOME/.cache/mailrook/clients}}
 mkdir -p "$dir"
-if ! "$dir/venv/bin/python" -c 'import imapclient' 2>/dev/null; then
-    python3 -m venv "$dir/venv"
-    "$dir/venv/bin/pip" install --quiet 'IMAPClient==3.0.1'
-fi
-if ! "$dir/venv/bin/python" -c 'import jmapc' 2>/dev/null; then
-    "$dir/venv/bin/pip" install --quiet 'jmapc==0.4.0'
-fi
-if [ -n "${MAILROOK_LONG:-}" ] && [ ! -x "$dir/venv/bin/schemathesis" ]; then
-    "$dir/venv/bin/pip" install --quiet 'schemathesis==4.32.5'
-fi
-if [ ! -x "$dir/venv/bin/openapi-python-client" ]; then
-    "$dir/venv/bin/pip" install --quiet 'openapi-python-client==0.29.1'
-fi
-if [ ! -d "$dir/node_modules/imapflow" ]; then
-    (cd "$dir" && npm install --silent --no-audit --no-fund --prefix "$dir" 'imapflow@1.0.171' >/dev/null)
-fi
-if [ ! -d "$dir/node_modules/jmap-jam" ]; then
-    (cd "$dir" && npm install --silent --no-audit --no-fund --prefix "$dir" 'jmap-jam@0.13.1' >/dev/null)
-fi
+pip_packages='IMAPClient==5.0.0 jmapc==0.4.0 openapi-python-client==0.29.1'
+[ -z "${MAILROOK_LONG:-}" ] || pip_packages="$pip_packages schemathesis==4.32.5"
+npm_packages='imapflow@2.16.4 jmap-jam@0.13.1'
+# Lists the installed versions, so that a cached folder follows a change here.
+installed=$dir/installed.txt
+[ -x "$dir/venv/bin/pip" ] || python3 -m venv "$dir/venv"
+for package in $pip_packages $npm_packages; do
+    ! grep -qsxF "$package" "$installed" || continue
+    case $package in
+        *==*) "$dir/venv/bin/pip" install --quiet "$package" ;;
+        *) (cd "$dir" && npm install --silent --no-audit --no-fund --save-exact --prefix "$dir" "$package" >/dev/null) ;;
+    esac
+    echo "$package" >>"$installed"
+done
 echo "$dir"

@@ -1,5 +1,5 @@
 //! Embeds the webmail and the admin console: the folder that `MAILROOK_WEBMAIL` names, or else `web/client/dist`. With
-//! neither, a release build (such as `cargo install`) builds it with npm. The last resort is a page
+//! neither, a release build (such as `cargo install`) builds it with npm, or fails. A debug build gets a page
 //! that says how to add it.
 //!
 //! `web/client/build.mjs` writes the folder, and `files.tsv` in it: a line for each file, with its name, media type,
@@ -33,19 +33,12 @@ fn main() -> io::Result<()> {
     let is_missing = named.is_none() && !folder.join(LIST).exists();
     let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
     if is_missing && is_release {
-        match build_with_npm(&client, &out.join("client")) {
-            Ok(built) => {
-                folder = built;
-                inputs = SOURCES.map(|name| client.join(name)).into();
-            }
-            Err(error) => {
-                println!(
-                    "cargo::warning=building without the webmail, which needs Node.js and npm: {error}"
-                );
-                // Missing on purpose: the next build tries npm again.
-                inputs = vec![folder.join(LIST)];
-            }
-        }
+        folder = build_with_npm(&client, &out.join("client")).map_err(|error| {
+            io::Error::other(format!(
+                "cannot build the webmail, which needs Node.js 26 and npm: {error}"
+            ))
+        })?;
+        inputs = SOURCES.map(|name| client.join(name)).into();
     } else if is_missing {
         println!(
             "cargo::warning=building without the webmail and the admin console; to add them, run \
@@ -102,7 +95,7 @@ fn build_with_npm(client: &Path, copy: &Path) -> io::Result<PathBuf> {
     };
     let sources = SOURCES.map(|name| client.join(name));
     run("cp", Command::new("cp").arg("-RL").args(sources).arg("."))?;
-    let install = ["ci", "--omit=dev", "--no-audit", "--no-fund"];
+    let install = ["ci", "--omit=dev", "--engine-strict", "--no-audit", "--no-fund"];
     run("npm ci", Command::new("npm").args(install))?;
     run("node build.mjs", Command::new("node").arg("build.mjs"))?;
     Ok(copy.join("dist"))

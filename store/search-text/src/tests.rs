@@ -80,6 +80,11 @@ fn a_word_finds_its_forms() {
     );
 }
 
+#[test]
+fn greek_words_that_are_all_suffix_after_a_prefix_are_found() {
+    check("αντιθετε = αντιθετε | ανευρετε = θα ανευρετε | αντιθετε ! ανευρετε");
+}
+
 /// Checks pairs of the form `one/other`, each word being the whole text in turn.
 fn check_pairs(pairs: &str, relation: char) {
     let pairs = pairs.split_whitespace().map(|pair| pair.split_once('/').unwrap());

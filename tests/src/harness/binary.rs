@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use serde_json::Value;
 
 /// Prefixes of the variables in which cargo describes the running package. Build scripts such as
-/// ring's watch them, so a cargo that inherited them would rebuild most of the workspace.
+/// aws-lc-sys's watch them, so a cargo that inherited them would rebuild most of the workspace.
 const PACKAGE_VARIABLES: [&str; 2] = ["CARGO_MANIFEST_", "CARGO_PKG_"];
 
 /// Path of the program under test: `MAILROOK_BIN`, or else a build of the current sources.
@@ -48,10 +48,10 @@ fn build() -> io::Result<PathBuf> {
 }
 
 /// Command that builds the program with the profile and target directory of `caller`, which is
-/// `TARGET/PROFILE/deps/TEST` or `TARGET/PROFILE/mailrook-bench`.
+/// `TARGET/PROFILE/build/CRATE/HASH/out/TEST` or `TARGET/PROFILE/mailrook-bench`.
 fn build_command(cargo: &Path, caller: &Path) -> Option<Command> {
-    let is_test = caller.parent()?.ends_with("deps");
-    let directory = caller.ancestors().nth(if is_test { 2 } else { 1 })?;
+    let is_test = caller.parent()?.ends_with("out");
+    let directory = caller.ancestors().nth(if is_test { 5 } else { 1 })?;
     let profile = match directory.file_name()?.to_str()? {
         "debug" => "dev",
         name => name,
@@ -84,8 +84,8 @@ mod tests {
     #[test]
     fn program_is_built_with_the_profile_and_target_directory_of_its_caller() {
         for (caller, options, has_test_features) in [
-            ("/t/debug/deps/wire-1", "--profile dev --target-dir /t ", true),
-            ("/debug/long/deps/wire-1", "--profile long --target-dir /debug ", true),
+            ("/t/debug/build/tests/1/out/wire-1", "--profile dev --target-dir /t ", true),
+            ("/debug/long/build/tests/1/out/wire-1", "--profile long --target-dir /debug ", true),
             ("/t/release/mailrook-bench", "--profile release --target-dir /t ", false),
         ] {
             let command = build_command(Path::new("cargo"), Path::new(caller)).unwrap();
@@ -97,8 +97,16 @@ mod tests {
     }
 
     #[test]
+    fn profile_is_found_from_the_real_path_of_a_test() {
+        let command = build_command(Path::new("cargo"), &env::current_exe().unwrap()).unwrap();
+        let profile = command.get_args().skip_while(|word| *word != "--profile").nth(1).unwrap();
+        assert!(["dev", "long", "release"].iter().any(|known| profile == *known), "{profile:?}");
+    }
+
+    #[test]
     fn build_does_not_inherit_the_package_variables() {
-        let command = build_command(Path::new("cargo"), Path::new("/t/debug/deps/a")).unwrap();
+        let command =
+            build_command(Path::new("cargo"), Path::new("/t/debug/mailrook-bench")).unwrap();
         // Both cargo and `side_by_side.py` set it.
         let removed = (OsStr::new("CARGO_MANIFEST_DIR"), None);
         assert!(command.get_envs().any(|change| change == removed));

@@ -201,7 +201,7 @@ export class AddressBook {
   }
 
   private async loadChanges(): Promise<void> {
-    for (let hasMore = true; hasMore; ) {
+    for (let hasMore = true; hasMore;) {
       const call = this.store.connection
         .separateBatch()
         .call<ChangesResponse>("ContactCard/changes", { sinceState: this.state });

@@ -39,7 +39,7 @@ interface ChangesResponse {
 
 export async function changedSince(connection: Connection, state: string, kind: "created" | "updated") {
   const ids = new Set<Id>();
-  for (let sinceState = state, hasMore = true; hasMore; ) {
+  for (let sinceState = state, hasMore = true; hasMore;) {
     const changes = await connection.call<ChangesResponse>("Email/changes", { sinceState });
     for (const id of changes[kind]) ids.add(id);
     [sinceState, hasMore] = [changes.newState, changes.hasMoreChanges];
@@ -54,7 +54,7 @@ export async function changedSince(connection: Connection, state: string, kind: 
 export async function queryExisting({ connection, outbox }: MailStore, filter: Filter, state: string): Promise<Id[]> {
   await outbox.idle(true);
   const ids = new Set<Id>();
-  for (let position = 0, hasMore = true; hasMore; ) {
+  for (let position = 0, hasMore = true; hasMore;) {
     const args = { filter, sort: sortOf(), position, limit: QUERY_IDS };
     const found = await connection.separateBatch().call<QueryResponse>("Email/query", args).result;
     for (const id of found.ids) ids.add(id);

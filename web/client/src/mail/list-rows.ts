@@ -16,7 +16,7 @@ async function queryRows(store: MailStore, query: ListQuery, ends: Id[], signal:
     limit: QUERY_ROWS,
   };
   let ids: Id[] = [];
-  for (let hasMore = true; hasMore && !ends.every((end) => ids.includes(end)); ) {
+  for (let hasMore = true; hasMore && !ends.every((end) => ids.includes(end));) {
     signal.throwIfAborted();
     const found = await store.connection.call<QueryResponse>("Email/query", { ...args, position: ids.length });
     ids = ids.concat(found.ids);

@@ -34,7 +34,7 @@ async function nameFolder(
   renamed?: Mailbox,
 ): Promise<void> {
   let value = renamed?.name ?? "";
-  for (let text = ""; ; ) {
+  for (let text = ""; ;) {
     const field = { label: t("folderName"), value };
     const name = await app.ask({ title, text, action: t(renamed ? "save" : "create"), field });
     if (!name || name === renamed?.name) return;
@@ -78,7 +78,7 @@ function possibleParents(store: MailStore, moved: Mailbox): Mailbox[] {
 /** Asks for a parent until the server accepts one, or the user cancels. */
 async function chooseParent(app: App, store: MailStore, title: string, moved: Mailbox): Promise<void> {
   const current = moved.parentId ?? "";
-  for (let [value, text] = [current, ""]; ; ) {
+  for (let [value, text] = [current, ""]; ;) {
     const options = new Map([["", t("topLevel")]]);
     for (const parent of possibleParents(store, moved))
       options.set(parent.id, folderLabel(parent, store.mailboxes.peek()));

@@ -79,7 +79,7 @@ export class Site {
     const lines = createInterface({ input: socket, crlfDelay: Number.POSITIVE_INFINITY })[Symbol.asyncIterator]();
     const send = async (text: string, replies = 1) => {
       socket.write(text);
-      for (let left = replies; left > 0; ) {
+      for (let left = replies; left > 0;) {
         const line = String((await lines.next()).value);
         assert.match(line, /^[23]/);
         if (line[3] !== "-") left -= 1;

@@ -58,7 +58,7 @@ export function rtfProperty(rtf: string): Buffer {
   const PRESET_BYTES = 207;
   const reference = (offset: number, length: number) => [(offset % 4096) >> 4, ((offset & 15) << 4) | (length - 2)];
   const tokens = [reference(0, "{\\rtf1".length)];
-  for (let at = "{\\rtf1".length; at < rtf.length; ) {
+  for (let at = "{\\rtf1".length; at < rtf.length;) {
     const earlier = at + 5 <= rtf.length ? rtf.lastIndexOf(rtf.slice(at, at + 5), at - 1) : -1;
     const isNear = earlier >= 0 && at - earlier < 4000;
     tokens.push(isNear ? reference(PRESET_BYTES + earlier, 5) : [rtf.charCodeAt(at)]);

@@ -21,7 +21,7 @@ const COUNTS = ["restored", "present", "diverted", "over_quota", "failed"] as co
 /** Sends the request for every page, and sums up the counts. */
 async function restorePages(selection: Request<"restore-deleted">["selection"], dry_run: boolean) {
   const folders = new Map<string, DeletedFolder>();
-  for (let cursor: number | null = null; ; ) {
+  for (let cursor: number | null = null; ;) {
     const body: Request<"restore-deleted"> = { selection, dry_run, cursor };
     const page = (await call("restore-deleted", body)).deleted_mail;
     for (const folder of page.folders) {
