@@ -178,6 +178,12 @@ impl LocalPart {
         self.0.len() <= LocalPart::LEN_MAX
     }
 
+    /// True if a character is unassigned or for private use. A later version of Unicode may give an
+    /// unassigned one a lower case, which would change the address's key in the directory.
+    pub fn has_unassigned_character(&self) -> bool {
+        !self.0.chars().all(unicode_normalization::char::is_public_assigned)
+    }
+
     /// Value without quotes.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -347,6 +353,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    /// Stored keys of addresses, threads and search terms depend on case mapping. Before raising this
+    /// version, check that the mapping changes only for characters that were unassigned.
+    #[test]
+    fn unicode_version_is_pinned() {
+        assert_eq!(char::UNICODE_VERSION, (18, 0, 0));
+        assert_eq!(unicode_normalization::UNICODE_VERSION, char::UNICODE_VERSION);
+    }
 
     #[test]
     fn reads_what_the_rfc_permits() {

@@ -59,10 +59,7 @@ impl AccountDirectory for DraftDirectory {
     fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
         Box::pin(async move {
             // The store client makes this check before it sends a command.
-            if !command.has_regular_addresses() {
-                let text = "an address is too long, or has an underscore in its domain";
-                return Err(StoreError::Unacceptable(text.to_owned()));
-            }
+            command.check_addresses().map_err(|text| StoreError::Unacceptable(text.to_owned()))?;
             // The caller may have read the expected value from the origin.
             if let MetaCommand::CompareAndPutSetting { name, .. } = &command {
                 let (name, value) = (name.clone(), self.setting(name).await?);

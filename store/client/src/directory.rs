@@ -26,12 +26,7 @@ impl StoreClient {
     /// [`StoreClient::complete_removals`].
     async fn command_now(&self, command: MetaCommand) -> Result<MetaReply, StoreError> {
         let command = self.downgrade_quota(command).await?;
-        if !command.has_regular_addresses() {
-            return Err(StoreError::Unacceptable(
-                "a local address must have at most 64 bytes before '@' and no underscore in its domain"
-                    .to_owned(),
-            ));
-        }
+        command.check_addresses().map_err(|text| StoreError::Unacceptable(text.to_owned()))?;
         self.refuse_without(command.required_feature()).await?;
         let mut sequence = self.borrow_operation_sequence().await?;
         let op = sequence.begin_operation();

@@ -486,9 +486,27 @@ pub enum MetaCommand {
 }
 
 impl MetaCommand {
-    /// True if all addresses that the command stores are regular ([`Address::is_strictly_valid`]).
-    /// Versions below feature level 9 cannot decode other addresses, and would stop at the command.
-    pub fn has_regular_addresses(&self) -> bool {
+    /// Checks the command's addresses before it is proposed.
+    ///
+    /// # Errors
+    /// An address is not [strictly valid](Address::is_strictly_valid), or a new one has an
+    /// [unassigned character](mailrook_types::LocalPart::has_unassigned_character).
+    pub fn check_addresses(&self) -> Result<(), &'static str> {
+        if let MetaCommand::AddAccount(NewAccount { address, .. })
+        | MetaCommand::AddAccountWithHome { account: NewAccount { address, .. }, .. }
+        | MetaCommand::RenameAccount { to: address, .. }
+        | MetaCommand::RenameAccountWithAlias { to: address, .. }
+        | MetaCommand::AddAlias { address, .. } = self
+            && address.local.has_unassigned_character()
+        {
+            return Err("a new address must not have a character that Unicode has not assigned");
+        }
+        self.has_regular_addresses().ok_or(
+            "a local address must have at most 64 bytes before '@' and no underscore in its domain",
+        )
+    }
+
+    fn has_regular_addresses(&self) -> bool {
         match self {
             MetaCommand::AddDomain(domain)
             | MetaCommand::RemoveDomain(domain)
@@ -653,4 +671,21 @@ pub struct AliasRecord {
     pub address: Address,
     /// Recipients: accounts, aliases and remote addresses.
     pub targets: Vec<Address>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unassigned_character_is_refused_only_in_a_new_address() {
+        let (odd, plain) =
+            (Address::parse("a\u{378}@example.org"), Address::parse("ä@example.org"));
+        let (odd, plain) = (odd.unwrap(), plain.unwrap());
+        let rename = |from: &Address, to: &Address| {
+            MetaCommand::RenameAccount { from: from.clone(), to: to.clone() }.check_addresses()
+        };
+        assert!(rename(&plain, &odd).unwrap_err().contains("Unicode"));
+        assert_eq!(rename(&odd, &plain), Ok(()));
+    }
 }
