@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use mailrook_meta::AccountRecord;
 use mailrook_shared_state::{Codec, Setting};
-use mailrook_store_api::{AccountDirectory, Mailstore, StoreError};
-use mailrook_types::{AccountId, Address, Domain, Feature, Timestamp};
+use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_types::{AccountId, Address, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Not set before the window opens, and `null` after it has closed.
@@ -33,16 +33,8 @@ impl BindingWindow {
         Ok(WINDOW.get(directory).await?.flatten())
     }
 
-    /// Opens the window at the feature level of release 0.3.0. A closed one stays closed.
-    pub async fn open(
-        directory: &dyn AccountDirectory,
-        mailstore: &dyn Mailstore,
-    ) -> Result<(), StoreError> {
-        if mailstore.has_feature(Feature::AccountReplacement).await?
-            || !mailstore.has_feature(Feature::Custody).await?
-        {
-            return Ok(());
-        }
+    /// Opens the window. A closed one stays closed.
+    pub async fn open(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
         let opening = WINDOW.update::<StoreError>(directory, |stored| {
             if stored.is_some() {
                 return Ok(stored);
@@ -59,10 +51,8 @@ impl BindingWindow {
     /// Records the accounts that are about to give up these addresses, and may take others.
     pub async fn record_renames(
         directory: &dyn AccountDirectory,
-        mailstore: &dyn Mailstore,
         addresses: &[Address],
     ) -> Result<(), StoreError> {
-        Self::open(directory, mailstore).await?;
         if Self::read(directory).await?.is_none() {
             return Ok(());
         }

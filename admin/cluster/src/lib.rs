@@ -1,7 +1,7 @@
 //! Cluster-wide administration, coordinated by the node that receives the request.
 //!
 //! - [`ClusterAdministration`]: cluster status, join tokens, replacing a node.
-//! - [`FeatureLevelUpgrade`]: raising the feature level, on request or after a delay.
+//! - [`FeatureLevelUpgrade`]: raising the feature level: at startup, on request or after a delay.
 //! - [`ClusterSessions`]: listing and closing the sessions of all nodes.
 //! - [`ScrubService`]: the background scrub, and the messages that damage affects.
 //! - [`erase_deleted`]: forced erasure of deleted mail.
@@ -15,6 +15,7 @@ mod cluster_peers;
 mod cluster_status;
 mod erasure;
 mod faults;
+mod floor;
 mod local_node;
 mod refusals;
 mod scrub;

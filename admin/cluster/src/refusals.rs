@@ -52,7 +52,7 @@ pub fn check_replaceable(
         );
         return Err(AdminError::Refused(text));
     }
-    let lost = without(view, record.id);
+    let lost = groups_without_quorum(view, record.id);
     if !lost.is_empty() {
         let text = format!(
             "without {name} there is no quorum for {}: bring another node with their replicas \
@@ -76,7 +76,7 @@ pub fn check_replaceable(
 }
 
 /// Returns the Raft groups that would have no quorum without `node`, or already have none.
-fn without(view: &ClusterState, node: NodeId) -> Vec<ShardId> {
+pub fn groups_without_quorum(view: &ClusterState, node: NodeId) -> Vec<ShardId> {
     let stuck = view.groups.iter().filter(|group| {
         let Some(status) = &group.status else {
             return (group.record.as_ref()).is_some_and(|record| record.replicas.contains(&node));

@@ -112,7 +112,7 @@ impl FeatureLevelUpgrade {
         Ok(are_members_healthy(&view))
     }
 
-    async fn raise(&self, to: u32) -> Result<(), AdminError> {
+    pub(crate) async fn raise(&self, to: u32) -> Result<(), AdminError> {
         let raise = meta_command::raise_feature_level(to);
         self.local.client.write(raise).await??;
         tracing::info!(level = to, "raised the feature level");

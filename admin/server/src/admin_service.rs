@@ -1,5 +1,5 @@
-//! Entry point for admin requests. During startup it only reports progress; afterwards it passes
-//! all requests to the handler.
+//! Entry point for admin requests. During startup it only reports progress, and removes members that
+//! keep the feature level from rising; afterwards it passes all requests to the handler.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,13 +9,15 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus, SettingsRequest,
 };
 use mailrook_migrate_mailbox::{MailRequest, Pipelines};
+use mailrook_store_api::AccountDirectory;
 use mailrook_trace::AuditLog;
 
 use super::{
     audit::{AuditedRequest, Auditor, OpenEntry},
     authenticator::AdminAuthenticator,
+    cluster::{list_nodes, remove_node},
     peer::Peer,
-    request_handler::{AdminError, AdminResult, DONE, RequestHandler},
+    request_handler::{AdminError, AdminResult, ClusterHost, DONE, RequestHandler},
 };
 
 /// Admin interface of a server whose store is not open yet.
@@ -24,6 +26,10 @@ pub trait StartupHost: Send + Sync + 'static {
     fn status(&self) -> ServerStatus;
     /// Returns the health of the starting server, which can still give clients a temporary error.
     fn health(&self) -> ServerHealth;
+    /// Returns the cluster and its directory while the server waits for the feature level to rise.
+    fn cluster(&self) -> Option<(Arc<dyn ClusterHost>, Arc<dyn AccountDirectory>)> {
+        None
+    }
     /// Requests a shutdown.
     fn stop(&self);
     /// Answers an encoded request of `mailrook recover`, also once the store is open.
@@ -136,20 +142,42 @@ impl AdminEntryPoint {
         grant: &RoleGrant,
         request: AdminRequest,
     ) -> AdminResult {
-        match (self.admin.get(), request) {
-            (Some(admin), request) => admin.handle_for(name, account, grant, request).await,
-            (None, _) if !grant.is_site() => Err(self.not_ready()),
-            (None, AdminRequest::Status) => {
-                Ok(AdminReply::Status(Box::new(self.starting.status())))
+        match self.admin.get() {
+            Some(admin) => admin.handle_for(name, account, grant, request).await,
+            None if grant.is_site() => Box::pin(self.handle_during_startup(request)).await,
+            None => Err(self.not_ready()),
+        }
+    }
+
+    /// Handles the few requests that work at any feature level, and refuses all others.
+    async fn handle_during_startup(&self, request: AdminRequest) -> AdminResult {
+        match (request, self.starting.cluster()) {
+            (AdminRequest::Status, cluster) => {
+                let mut status = Box::new(self.starting.status());
+                if let Some((cluster, _)) = cluster
+                    && let Ok(seen) = cluster.status().await
+                {
+                    (status.cluster, status.cluster_unreached) = (Some(seen), None);
+                }
+                Ok(AdminReply::Status(status))
             }
-            (None, AdminRequest::Health) => {
-                Ok(AdminReply::Health { health: self.starting.health() })
-            }
-            (None, AdminRequest::Stop) => {
+            (AdminRequest::Health, _) => Ok(AdminReply::Health { health: self.starting.health() }),
+            (AdminRequest::Stop, _) => {
                 self.starting.stop();
                 Ok(DONE)
             }
-            (None, _) => Err(self.not_ready()),
+            (AdminRequest::NodeList, Some((cluster, _))) => list_nodes(&*cluster).await,
+            (AdminRequest::NodeRemove { name }, Some((_, directory))) => {
+                remove_node(&*directory, &name).await?;
+                tracing::warn!(node = name, "an administrator has removed a member");
+                Ok(DONE)
+            }
+            (AdminRequest::NodeReplace { name, force, keep_secret }, Some((cluster, _))) => {
+                cluster.replace(name.clone(), force, keep_secret).await?;
+                tracing::warn!(node = name, "an administrator has removed a lost member");
+                Ok(DONE)
+            }
+            _ => Err(self.not_ready()),
         }
     }
 

@@ -9,9 +9,10 @@ use mailrook_admin_api::{
 use mailrook_recovery_state::{forget_replicas, former_replicas};
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
-    DirectoryCalls,
+    AccountDirectory, DirectoryCalls,
     meta::{
-        ClusterSettings, MetaCommand, NodeRecord, NodeState, SETTING_PREFERRED_ZONE, meta_query,
+        ClusterSettings, MetaCommand, NodeRecord, NodeState, SETTING_PREFERRED_ZONE, meta_command,
+        meta_query,
     },
 };
 use mailrook_types::{Feature, SHARDS_MAX, ShardId, Timestamp};
@@ -60,16 +61,14 @@ impl RequestHandler {
                 let (token, expires) = cluster.token(lifetime).await?;
                 Ok(AdminReply::Token { token, expires: expires.rfc3339() })
             }
-            AdminRequest::NodeList => {
-                Ok(AdminReply::Nodes { nodes: cluster.status().await.map_err(unreached)?.nodes })
-            }
+            AdminRequest::NodeList => list_nodes(&*cluster).await,
             AdminRequest::NodeDrain {
                 name,
                 draining: true,
                 keep_copies,
                 end_sessions_after_seconds,
             } => {
-                let node = self.node_named(name).await?;
+                let node = member_named(&*self.directory, &name).await?;
                 let status = cluster.status().await.map_err(unreached)?;
                 if !status.nodes.iter().any(|other| other.id != node.id.0 && other.takes_clients())
                 {
@@ -97,19 +96,15 @@ impl RequestHandler {
                 Ok(with_stuck_copies(done, &*cluster, &node.name).await)
             }
             AdminRequest::NodeDrain { name, .. } => {
-                let node = self.node_named(name).await?;
+                let node = member_named(&*self.directory, &name).await?;
                 if node.has_store() {
                     self.set_draining(&node, false).await?;
                 }
                 self.change(ClientDrain::command(node.id, None)).await
             }
             AdminRequest::NodeRemove { name } => {
-                let node = self.node_named(name).await?;
-                pair::check_merged(&*self.directory, &node).await?;
-                let removed = self.change(MetaCommand::RemoveNode(node.id)).await?;
-                // A failure is harmless: the record is a few bytes and is no longer read.
-                let _ = self.change(ClientDrain::command(node.id, None)).await;
-                Ok(removed)
+                remove_node(&*self.directory, &name).await?;
+                Ok(DONE)
             }
             AdminRequest::NodeReplace { name, force, keep_secret } => {
                 cluster.replace(name, force, keep_secret).await?;
@@ -243,13 +238,32 @@ impl RequestHandler {
         let node = node.id;
         self.change(MetaCommand::SetNodeDraining { node, draining }).await
     }
+}
 
-    async fn node_named(&self, name: String) -> Result<NodeRecord, AdminError> {
-        let call = meta_query::nodes(None, NODES_MAX);
-        let nodes = self.directory.read(call).await?;
-        let members = nodes.into_iter().filter(|node| node.is_member());
-        find_node(members, |node| &node.name, &name)
-    }
+async fn member_named(
+    directory: &dyn AccountDirectory,
+    name: &str,
+) -> Result<NodeRecord, AdminError> {
+    let nodes = directory.read(meta_query::nodes(None, NODES_MAX)).await?;
+    let members = nodes.into_iter().filter(|node| node.is_member());
+    find_node(members, |node| &node.name, name)
+}
+
+pub(super) async fn list_nodes(cluster: &dyn ClusterHost) -> AdminResult {
+    Ok(AdminReply::Nodes { nodes: cluster.status().await.map_err(unreached)?.nodes })
+}
+
+/// Removes a member that has no replicas.
+pub(super) async fn remove_node(
+    directory: &dyn AccountDirectory,
+    name: &str,
+) -> Result<(), AdminError> {
+    let node = member_named(directory, name).await?;
+    pair::check_merged(directory, &node).await?;
+    directory.write(meta_command::edit(MetaCommand::RemoveNode(node.id))).await??;
+    // A failure is harmless: the record is a few bytes and is no longer read.
+    let _ = directory.command(ClientDrain::command(node.id, None)).await;
+    Ok(())
 }
 
 fn alone() -> AdminError {

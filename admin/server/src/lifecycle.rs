@@ -27,8 +27,10 @@ use mailrook_types::{Address, Domain, Feature};
 #[cfg(test)]
 pub(crate) use self::unfinished_renames::RENAMES;
 pub use self::{
-    address_holds::AddressHolds, forwarding_sweep::FORWARDING_SWEEP_TICK,
-    subscription_sweep::SUBSCRIPTION_SWEEP_TICK, unfinished_renames::unfinished_renames,
+    address_holds::AddressHolds,
+    forwarding_sweep::FORWARDING_SWEEP_TICK,
+    subscription_sweep::{SUBSCRIPTION_SWEEP_TICK, prepare_name_sweep},
+    unfinished_renames::unfinished_renames,
 };
 use crate::{
     operator::Operator,

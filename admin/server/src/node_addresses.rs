@@ -10,7 +10,6 @@ use std::{
 use futures::future::BoxFuture;
 use mailrook_auth::BoundSetting;
 use mailrook_config::{Config, RewriteConfig, SmtpClientConfig};
-use mailrook_namespaces::BindingWindow;
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
@@ -126,7 +125,6 @@ impl RequestHandler {
     async fn publish_site_addresses_unboxed(&self) -> Result<(), AdminError> {
         let holds = self.address_holds();
         holds.bind_entries().await?;
-        BindingWindow::open(&*self.directory, &*self.mailstore).await?;
         if !self.mailstore.has_known_feature(Feature::NodeAddresses).await? {
             return Ok(());
         }

@@ -4,25 +4,13 @@ use mailrook_admin_api::{AdminRequest, AdministratorReply, Finding, LifecycleReq
 use mailrook_directory::site_domain::{SiteDomain, SiteDomainOrigin, default_aliases};
 use mailrook_store_api::{
     DirectoryCalls,
-    meta::{RecipientResolution, SETTING_POSTMASTER_CURSOR, meta_command, meta_list},
+    meta::{RecipientResolution, meta_list},
 };
 use mailrook_types::{Address, Domain, Feature};
 
 use crate::request_handler::{AdminError, RequestHandler};
 
 impl RequestHandler {
-    /// Completes the default aliases of a site with more domains than the upgrade's command covers.
-    ///
-    /// # Errors
-    /// Fails if the directory is unavailable.
-    pub async fn finish_postmaster_upgrade(&self) -> Result<(), AdminError> {
-        while self.directory.setting(SETTING_POSTMASTER_CURSOR).await?.is_some() {
-            let step = meta_command::raise_feature_level(Feature::PostmasterAliases.level());
-            self.directory.write(step).await??;
-        }
-        Ok(())
-    }
-
     /// Records the site domain before a request that changes the list of domains.
     pub(crate) async fn keep_site_domain(&self, request: &AdminRequest) -> Result<(), AdminError> {
         let changes_domains = matches!(

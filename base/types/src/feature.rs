@@ -12,6 +12,10 @@ pub const LEVEL_HIGHEST: u32 = 17;
 /// lose one only when nothing checks it any more. Peers that do not support it are refused.
 pub const LEVEL_FROZEN: u32 = 16;
 
+/// Lowest feature level at which this version serves. An older site raises itself to it at startup,
+/// so only decoders, state machines, migrations and offline restores know the levels below it.
+pub const LEVEL_FLOOR: u32 = LEVEL_FROZEN;
+
 /// Release whose highest level is [`LEVEL_FROZEN`]: the oldest that can run beside this version.
 pub const PREVIOUS_RELEASE: &str = "0.5.0";
 

@@ -19,7 +19,7 @@ use mailrook_sender::{
 use mailrook_store_api::StoreError;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
-use mailrook_types::{Feature, ShardId, Timestamp, millis};
+use mailrook_types::{ShardId, Timestamp, millis};
 
 use super::load_metrics::purge_backlog;
 use tokio::time::sleep;
@@ -79,7 +79,7 @@ pub(super) fn start(
         Arc::clone(running),
         |running| Box::pin(check_quarantine(running)),
     );
-    jobs.spawn_periodic("undo-send", undo_schedule(running, client), client.clone(), |client| {
+    jobs.spawn_periodic("undo-send", on_leader(UNDO_CHECK_INTERVAL), client.clone(), |client| {
         complete_interrupted_undos(client, client)
     });
     jobs.spawn_periodic(
@@ -132,12 +132,6 @@ pub(super) fn start(
         on_leader(FORWARDING_SWEEP_TICK),
         admin.clone(),
         |admin| admin.bind_forwardings(),
-    );
-    jobs.spawn_periodic(
-        "postmaster-upgrade",
-        on_leader(NODE_ADDRESSES_TICK),
-        admin.clone(),
-        |admin| Box::pin(admin.finish_postmaster_upgrade()),
     );
     jobs.spawn_periodic(
         "node-addresses",
@@ -228,15 +222,6 @@ fn purge_schedule(running: &Arc<RunningServer>) -> Schedule {
             group.status().role == RaftRole::Leader && purge_backlog(&*group).unwrap_or(0) > 0
         })
     })
-}
-
-/// Schedule for completing JMAP undo-send requests whose node has failed. Only one node does this,
-/// because a check reads every shard.
-fn undo_schedule(running: &Arc<RunningServer>, client: &StoreClient) -> Schedule {
-    let (running, client) = (Arc::clone(running), client.clone());
-    // Below this level the leader may run a release that does not complete undos.
-    Schedule::every(UNDO_CHECK_INTERVAL)
-        .only_if(move || leads_meta_group(&running) || !client.has_reached(Feature::UndoCompletion))
 }
 
 /// Removes expired data from shards that receive no commands; if disk space is low, also removes

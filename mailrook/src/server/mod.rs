@@ -1,10 +1,10 @@
 //! A running server, assembled from the configured roles.
 //!
 //! Startup is ordered so that an error aborts it before anything is half done: check the
-//! configuration and certificates, bind all ports, drop root, open the store, read the site
-//! settings, and only then accept sessions. Shutdown runs in reverse order. While the store waits
-//! for other nodes, probes and administrators see the reason ([`startup_status`]), and mail clients
-//! soon get a temporary error.
+//! configuration and certificates, bind all ports, drop root, open the store, raise an old feature
+//! level ([`floor`]), read the site settings, and only then accept sessions. Shutdown runs in reverse
+//! order. While the store waits for other nodes, probes and administrators see the reason
+//! ([`startup_status`]), and mail clients soon get a temporary error.
 
 mod accept;
 mod acme;
@@ -20,6 +20,7 @@ mod early_listeners;
 mod failed_logins;
 mod file_watch;
 mod filter;
+mod floor;
 mod formation;
 mod former_metrics;
 mod health;

@@ -17,8 +17,7 @@ use mailrook_admin_api::{
     ServerStatus,
 };
 use mailrook_admin_cluster::{
-    ClusterAdministration, ClusterSessions, FeatureLevelUpgrade, LocalNode, ScrubService,
-    erase_deleted,
+    ClusterSessions, FeatureLevelUpgrade, LocalNode, ScrubService, erase_deleted,
 };
 use mailrook_admin_host::{AdminError, BackupHost, MigrationHost, SessionHost, SiteSettingsHost};
 use mailrook_admin_server::{ClusterHost, ExaminationInput, NodeAddresses, PublicSite, ServerHost};
@@ -640,18 +639,6 @@ impl ServerHost for RunningServer {
 
     fn cluster(&self) -> Option<Arc<dyn ClusterHost>> {
         let store = self.store.read().clone()?;
-        let cluster = store.cluster.as_ref()?;
-        let administration = ClusterAdministration {
-            node: Arc::clone(&store.node),
-            network: Arc::clone(&store.network),
-            directory: Arc::new(store.client.clone()),
-            looking: Arc::new(store.looking.clone()),
-            settings: Arc::new(store.looking.cached_directory()),
-            keeper: Arc::clone(&cluster.credentials),
-            neighbours: Arc::clone(&cluster.peers),
-            introductions: Arc::clone(&cluster.admission),
-            scrub: Arc::clone(&self.scrub),
-        };
-        Some(Arc::new(administration) as Arc<dyn ClusterHost>)
+        Some(store.administration(Arc::clone(&self.scrub))? as Arc<dyn ClusterHost>)
     }
 }

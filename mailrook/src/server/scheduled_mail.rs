@@ -2,9 +2,9 @@
 
 use mailrook_jmap_submission::ScheduledMail;
 use mailrook_sender::ReleaseCheck;
-use mailrook_store_api::{Mailstore, StoreError, StoreFuture};
+use mailrook_store_api::{StoreError, StoreFuture};
 use mailrook_store_client::StoreClient;
-use mailrook_types::{AccountId, Feature, Timestamp};
+use mailrook_types::{AccountId, Timestamp};
 
 /// The Scheduled mailboxes of the cluster.
 #[derive(Clone)]
@@ -12,9 +12,7 @@ pub(super) struct ScheduledMailboxes(pub(super) StoreClient);
 
 impl ScheduledMailboxes {
     pub(super) async fn sweep(&self) -> Result<(), StoreError> {
-        if Mailstore::has_known_feature(&self.0, Feature::ScheduledMailbox).await? {
-            self.mail().sweep(Timestamp::now()).await?;
-        }
+        self.mail().sweep(Timestamp::now()).await?;
         Ok(())
     }
 

@@ -4,10 +4,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::{ServerHealth, ServerStatus};
-use mailrook_admin_cluster::ClusterPeers;
+use mailrook_admin_cluster::{ClusterAdministration, ClusterPeers};
+use mailrook_admin_server::ClusterHost;
 use mailrook_admin_types::metrics::MetricsPage;
 use mailrook_cluster::Node;
 use mailrook_recovery::RecoveryAgent;
+use mailrook_store_api::AccountDirectory;
 use mailrook_web::{HealthSource, Readiness};
 use parking_lot::Mutex;
 
@@ -29,13 +31,18 @@ struct StartupProgress {
     waits_for: String,
     peers: Option<Arc<ClusterPeers>>,
     node: Weak<Node>,
+    administration: Weak<ClusterAdministration>,
 }
 
 impl StartupStatus {
     /// Creates the status of a server that has bound its ports.
     pub fn new(listeners: Arc<EarlyListeners>, recovery: Arc<RecoveryAgent>) -> Arc<StartupStatus> {
-        let known =
-            StartupProgress { waits_for: OPENING.to_owned(), peers: None, node: Weak::new() };
+        let known = StartupProgress {
+            waits_for: OPENING.to_owned(),
+            peers: None,
+            node: Weak::new(),
+            administration: Weak::new(),
+        };
         Arc::new(StartupStatus { listeners, known: Mutex::new(known), recovery })
     }
 
@@ -52,6 +59,11 @@ impl StartupStatus {
     /// Adds this node's storage back end to the status once its replicas are open.
     pub fn opened(&self, node: &Arc<Node>) {
         self.known.lock().node = Arc::downgrade(node);
+    }
+
+    /// Enables the commands that list and remove members, for as long as `administration` lives.
+    pub fn set_administration(&self, administration: Weak<ClusterAdministration>) {
+        self.known.lock().administration = administration;
     }
 
     /// Storage back end, if it is open.
@@ -80,6 +92,12 @@ impl mailrook_admin_server::StartupHost for StartupStatus {
             not_ready_because: vec![known.waits_for.clone()],
             not_synced_because: Some(vec![known.waits_for.clone()]),
         }
+    }
+
+    fn cluster(&self) -> Option<(Arc<dyn ClusterHost>, Arc<dyn AccountDirectory>)> {
+        let administration = self.known.lock().administration.upgrade()?;
+        let directory = Arc::clone(&administration.directory);
+        Some((administration as Arc<dyn ClusterHost>, directory))
     }
 
     fn stop(&self) {

@@ -12,7 +12,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_admin_cluster::{ClusterPeers, FeatureLevelUpgrade, LocalNode};
+use mailrook_admin_cluster::{
+    ClusterAdministration, ClusterPeers, FeatureLevelUpgrade, LocalNode, ScrubService,
+};
 use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
@@ -29,7 +31,7 @@ use mailrook_net::privileges::make_data_dir;
 use mailrook_recovery::RecoveryAgent;
 use mailrook_store_api::{
     AccountDirectory as _, DirectoryCalls as _, StoreError,
-    meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_command, meta_query},
+    meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_query},
 };
 use mailrook_store_client::{
     KnownPeers as _, StoreClient, StoreClientDependencies, StoreClientOptions,
@@ -212,6 +214,7 @@ impl StoreServices {
         }
         store.announce_first_shards().await?;
         store.finish_forming(&node_setup(config, levels), starting).await?;
+        Box::pin(store.reach_floor(config, starting)).await;
         Ok(store)
     }
 
@@ -245,6 +248,22 @@ impl StoreServices {
             network: Arc::clone(&self.network),
             peers: cluster.map(|cluster| Arc::clone(&cluster.peers)),
         }
+    }
+
+    /// Administration of the cluster; `None` on a standalone server.
+    pub fn administration(&self, scrub: Arc<ScrubService>) -> Option<Arc<ClusterAdministration>> {
+        let cluster = self.cluster.as_ref()?;
+        Some(Arc::new(ClusterAdministration {
+            node: Arc::clone(&self.node),
+            network: Arc::clone(&self.network),
+            directory: Arc::new(self.client.clone()),
+            looking: Arc::new(self.looking.clone()),
+            settings: Arc::new(self.looking.cached_directory()),
+            keeper: Arc::clone(&cluster.credentials),
+            neighbours: Arc::clone(&cluster.peers),
+            introductions: Arc::clone(&cluster.admission),
+            scrub,
+        }))
     }
 
     /// Access to the feature level.
@@ -326,8 +345,7 @@ impl StoreServices {
         )
     }
 
-    /// Refuses a standalone server's store if its feature level is too high, and starts a new one
-    /// at the highest level.
+    /// Refuses a standalone server's store if its feature level is too high.
     async fn check_level(&self) -> Result<(), String> {
         let settings = self.client.read(meta_query::cluster_settings()).await;
         let settings = settings.map_err(|error| error.to_string())?;
@@ -338,12 +356,7 @@ impl StoreServices {
                  most {to}: run the version that last used it, or a newer one"
             ));
         }
-        if !settings.is_at_first_level() {
-            return Ok(());
-        }
-        let raised = self.client.write(meta_command::raise_feature_level(to)).await;
-        (raised.map_err(with_remedy)?)
-            .map_err(|refusal| format!("cannot raise the feature level to {to}: {refusal}"))
+        Ok(())
     }
 
     /// Warns if the configured number of shards differs from the store's, because the setting has

@@ -78,8 +78,7 @@ impl AddressGuard for AddressHolds {
                 let changes = try_join_all(reads).await?;
                 let changes = Vec::from_iter(changes.into_iter().flatten());
                 let stored = self.store(changes).await;
-                let renames =
-                    BindingWindow::record_renames(&*self.directory, &*self.mailstore, batch);
+                let renames = BindingWindow::record_renames(&*self.directory, batch);
                 let stored = stored.and(renames.await);
                 match stored.and(self.record_former(batch).await) {
                     // Removing an account is a way to free space.

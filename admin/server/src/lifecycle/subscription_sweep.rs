@@ -7,8 +7,11 @@ use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_namespaces::BindingWindow;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_sharing::subscriptions::SharedSubscriptions;
-use mailrook_store_api::meta::{AccountRecord, PolicySubject};
-use mailrook_types::{AccountId, Feature};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{AccountRecord, PolicySubject},
+};
+use mailrook_types::AccountId;
 
 use super::{address_holds::AddressHolds, forwardings::READ_TIMEOUT};
 use crate::{
@@ -21,8 +24,30 @@ use crate::{
 pub const SUBSCRIPTION_SWEEP_TICK: Duration = Duration::from_secs(1);
 
 /// Set after a sweep of more than a page of accounts. Each new leader sweeps a smaller site again.
-/// Release 0.4.0 stores false while it runs beside an earlier one, which can still store names.
+/// False while names may be unbound, so that a rename must sweep first.
 const IS_DONE: Setting<'static, bool> = Setting::new("subscription-sweep", Codec::JSON);
+
+/// Highest feature level of release 0.3.0, the last that stored names without binding them.
+const LEVEL_UNBOUND: u32 = 14;
+
+/// Ensures that the sweep precedes any rename. Must be called before a site is raised from `level`,
+/// which is the only sign of unbound names.
+///
+/// # Errors
+/// Fails if the directory is unavailable.
+pub async fn prepare_name_sweep(
+    directory: &dyn AccountDirectory,
+    level: u32,
+) -> Result<(), StoreError> {
+    if level > LEVEL_UNBOUND || IS_DONE.get(directory).await? == Some(true) {
+        return Ok(());
+    }
+    // Only scripts of that release name the folders of others.
+    if level == LEVEL_UNBOUND {
+        BindingWindow::open(directory).await?;
+    }
+    IS_DONE.put(directory, Some(&false)).await
+}
 
 impl RequestHandler {
     /// Runs the sweep if it is due.
@@ -35,7 +60,6 @@ impl RequestHandler {
             if done == Some(true) {
                 return Ok(());
             }
-            BindingWindow::open(&*self.directory, &*self.mailstore).await?;
             let pages = self.address_holds().bind_all_names().await?;
             BindingWindow::close(&*self.directory).await?;
             let marker = (pages > 1).then_some(true);
@@ -46,27 +70,20 @@ impl RequestHandler {
         })
     }
 
-    /// Sweeps before a request that takes an account's address away, while names of release 0.3.0
-    /// may still be unbound, and before the upgrade that ends this.
+    /// Sweeps before a request that takes an account's address away, while names may be unbound.
     pub(crate) async fn bind_names_before(&self, request: &AdminRequest) -> Result<(), AdminError> {
         let needs_sweep = matches!(
             request,
-            AdminRequest::ClusterUpgrade
-                | AdminRequest::AccountRename { .. }
+            AdminRequest::AccountRename { .. }
                 | AdminRequest::AccountRemove { .. }
                 | AdminRequest::Lifecycle(
                     LifecycleRequest::AccountRename { .. } | LifecycleRequest::DomainRename { .. }
                 )
         );
-        if !needs_sweep {
-            return Ok(());
-        }
-        // An unrelated shard that is down must not prevent the request, so errors are ignored.
-        if IS_DONE.get(&*self.directory).await? == Some(false) {
+        if needs_sweep && IS_DONE.get(&*self.directory).await? == Some(false) {
+            // An unrelated shard that is down must not prevent the request, so errors are ignored.
             // A timeout would leave the last accounts of a large site unbound.
             let _ = self.bind_subscriptions().await;
-        } else if !self.mailstore.has_feature(Feature::AccountReplacement).await? {
-            let _ = tokio::time::timeout(READ_TIMEOUT, self.bind_subscriptions()).await;
         }
         Ok(())
     }

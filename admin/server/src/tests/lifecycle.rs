@@ -405,8 +405,8 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
     use mailrook_namespaces::BindingWindow;
 
     let server = server_with_users().await;
-    server.twin.set_level(Feature::Custody.level());
     let (directory, holds) = (&*server.handler.directory, server.handler.address_holds());
+    crate::prepare_name_sweep(directory, 14).await.unwrap();
     let [ann, bob] = ["ann@a.test", "bob@a.test"].map(|it| Address::parse(it).unwrap());
     // The LDAP sync does this before a rename, before its sweep.
     holds.record_owners(vec![bob.clone()]).await.unwrap();
@@ -430,9 +430,8 @@ async fn ldap_guard_sweeps_only_during_an_upgrade() {
     let (directory, sieve) = (&*server.handler.directory, &server.handler.sieve);
     let script = br#"require "fileinto"; fileinto "Other Users/gone@a.test/A";"#;
     sieve.put_shared(None, "before", script).await.unwrap();
-    for (feature, count) in [(Feature::AccountReplacement, 0), (Feature::Custody, 1)] {
-        server.twin.set_level(feature.level());
-        server.handler.publish_site_addresses().await.unwrap();
+    for (level, count) in [(15, 0), (14, 1)] {
+        crate::prepare_name_sweep(directory, level).await.unwrap();
         server.handler.address_holds().bind_names().await.unwrap();
         let records = policies::list::<ScriptNames>(directory, None).await;
         assert_eq!(records.unwrap().len(), count);
@@ -440,15 +439,14 @@ async fn ldap_guard_sweeps_only_during_an_upgrade() {
 }
 
 #[tokio::test]
-async fn any_node_opens_the_binding_window_which_doubts_a_renamed_domain() {
+async fn raise_from_level_14_opens_the_binding_window_which_doubts_a_renamed_domain() {
     use mailrook_namespaces::BindingWindow;
 
     let server = server_with_users().await;
     let directory = &*server.handler.directory;
-    server.handler.publish_site_addresses().await.unwrap();
+    crate::prepare_name_sweep(directory, 13).await.unwrap();
     assert!(BindingWindow::read(directory).await.unwrap().is_none());
-    server.twin.set_level(Feature::Custody.level());
-    server.handler.publish_site_addresses().await.unwrap();
+    crate::prepare_name_sweep(directory, 14).await.unwrap();
     let ann = Address::parse("ann@a.test").unwrap();
     BindingWindow::record_domain_rename(directory, &ann.domain).await.unwrap();
     let window = BindingWindow::read(directory).await.unwrap().unwrap();

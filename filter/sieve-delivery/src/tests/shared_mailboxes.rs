@@ -73,8 +73,7 @@ impl Rig {
 
     /// Begins an upgrade, in which `A` stores a script without a record of its names.
     async fn unbound_script(&self, text: &str) {
-        self.cluster.set_level(Feature::Custody.level());
-        BindingWindow::open(&self.cluster, &self.cluster).await.unwrap();
+        BindingWindow::open(&self.cluster).await.unwrap();
         self.cluster.advance_log_time(Duration::from_secs(1));
         self.store_text(text).await;
     }
