@@ -117,7 +117,7 @@ operations! {
             audit: true;
             subject: {
                 let tls = tls.map(|tls| format!(" --tls {tls}")).unwrap_or_default();
-                let user = (login.as_ref()).map(|login| format!(" --user {:?}", login.user));
+                let user = (login.as_ref()).map(|login| format!(" --login {:?}", login.user));
                 Some(format!(
                     "{sender}: {host}:{port}{tls}{}",
                     user.unwrap_or_default()

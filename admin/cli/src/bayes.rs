@@ -52,10 +52,10 @@ pub enum Command {
     )]
     Train {
         /// Train the messages as spam
-        #[arg(long, alias = "junk", required_unless_present = "ham", conflicts_with = "ham")]
+        #[arg(long, required_unless_present = "ham", conflicts_with = "ham")]
         spam: bool,
         /// Train the messages as ham (legitimate mail)
-        #[arg(long, alias = "good")]
+        #[arg(long)]
         ham: bool,
         /// Messages to train on
         #[command(flatten)]
@@ -85,7 +85,7 @@ pub enum Command {
         /// Message file
         file: PathBuf,
         /// Use this user's training data
-        #[arg(long = "account", alias = "user", value_name = "ADDRESS", value_parser = Address::parse)]
+        #[arg(long = "account", value_name = "ADDRESS", value_parser = Address::parse)]
         user: Option<Address>,
     },
     /// Delete a user's training data, or the global training data
@@ -114,7 +114,7 @@ pub struct TrainingInput {
     #[arg(long, value_name = "MEANING", value_parser = crate::ambiguous_from_parser())]
     ambiguous_from: Option<AmbiguousFrom>,
     /// Also add the messages that are read from files to this user's training data
-    #[arg(long = "account", alias = "user", value_name = "ADDRESS", value_parser = Address::parse)]
+    #[arg(long = "account", value_name = "ADDRESS", value_parser = Address::parse)]
     user: Option<Address>,
 }
 
@@ -128,7 +128,15 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Untrain { from } => learn(context, &from, None),
         Command::Stats { user } => {
             let known = context.send(AdminRequest::bayes_stats(user))?;
-            context.output.print(&known, || say_known(&known));
+            let BayesStatistics { junk, good, tokens, memory_bytes, active } = known;
+            let printed = serde_json::json!({
+                "spam": junk,
+                "ham": good,
+                "tokens": tokens,
+                "memory_bytes": memory_bytes,
+                "active": active,
+            });
+            context.output.print(&printed, || say_known(&known));
             Ok(())
         }
         Command::Score { file, user } => score(context, &file, user),

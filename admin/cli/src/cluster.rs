@@ -122,7 +122,7 @@ pub enum ClusterCommand {
 #[group(required = true, multiple = true)]
 pub struct SetArguments {
     /// Replicas of each shard: 1, 3 or 5
-    #[arg(long = "replicas", alias = "copies", value_name = "REPLICAS")]
+    #[arg(long = "replicas", value_name = "REPLICAS")]
     pub copies: Option<u8>,
     /// Time a node may be down before its replicas are rebuilt on other nodes, such as 10m
     #[arg(long, value_parser = TimeSpan::parse)]
@@ -217,7 +217,7 @@ pub enum NodeCommand {
         /// Node name
         name: String,
         /// Drain only clients and keep the replicas, for example before a restart
-        #[arg(long = "keep-replicas", alias = "keep-copies")]
+        #[arg(long = "keep-replicas")]
         keep_copies: bool,
         /// Close the remaining sessions after this time, such as 10m
         #[arg(long, value_name = "TIME", value_parser = TimeSpan::parse)]

@@ -31,7 +31,7 @@ pub struct DoctorArguments {
     #[arg(value_parser = Domain::parse)]
     domain: Option<Domain>,
     /// Connect to this mail server to test that outbound port 25 is open
-    #[arg(long = "test-outbound", alias = "try-out", value_parser = Domain::parse, value_name = "HOST")]
+    #[arg(long = "test-outbound", value_parser = Domain::parse, value_name = "HOST")]
     try_out: Option<Domain>,
 }
 

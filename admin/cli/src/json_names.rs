@@ -1,57 +1,36 @@
-//! Renamed JSON fields. Nodes exchange the former names, so that mixed-version clusters work;
-//! commands print both names.
+//! Names of JSON fields. The admin API calls a replica a copy; commands do not.
 
 use serde::Serialize;
-use serde_json::Value;
 
-/// Former and current name of each renamed field.
-const RENAMED: [(&str, &str); 5] = [
-    ("copies", "replicas"),
-    ("few_copies", "missing_replicas"),
-    ("without_copy", "without_replica"),
-    ("junk", "spam"),
-    ("good", "ham"),
+/// Keys as the API writes them, and as commands print them. A quote within a string is escaped, so
+/// no value can match.
+const KEYS: [(&str, &str); 3] = [
+    (r#""copies":"#, r#""replicas":"#),
+    (r#""few_copies":"#, r#""missing_replicas":"#),
+    (r#""without_copy":"#, r#""without_replica":"#),
 ];
 
-/// Returns `reply` as JSON, with each renamed field under both names.
-pub fn with_current_names(reply: &impl Serialize) -> String {
+/// Returns `reply` as JSON, with the commands' names for its fields.
+pub fn to_json(reply: &impl Serialize) -> String {
     // Replies have string keys only, so serializing cannot fail.
     let json = serde_json::to_string(reply).unwrap_or_default();
-    // A `Value` sorts the fields, so other replies are not converted to one.
-    let has_field = |name| json.contains(&format!("\"{name}\":"));
-    if !RENAMED.iter().any(|(former, _)| has_field(former)) {
-        return json;
-    }
-    let mut value = serde_json::to_value(reply).unwrap_or_default();
-    add_current_names(&mut value);
-    value.to_string()
-}
-
-fn add_current_names(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(add_current_names),
-        Value::Object(fields) => {
-            fields.values_mut().for_each(add_current_names);
-            for (former, current) in RENAMED {
-                if let Some(value) = fields.get(former).cloned() {
-                    fields.entry(current).or_insert(value);
-                }
-            }
-        }
-        _ => {}
-    }
+    KEYS.iter().fold(json, |json, (api, printed)| json.replace(api, printed))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     #[test]
-    fn nested_fields_get_both_names() {
-        let reply = json!({"copies": 3, "losing": [{"without_copy": [1]}]});
-        let both = json!({"copies": 3, "replicas": 3, "losing": [{"without_copy": [1], "without_replica": [1]}]});
-        assert_eq!(with_current_names(&reply), both.to_string());
+    fn keys_are_renamed_at_any_depth_and_values_are_not() {
+        let text = r#"{"copies": 1}"#;
+        let reply = json!({"copies": 3, "losing": [{"without_copy": ["copies", text]}]});
+        let printed: Value = serde_json::from_str(&to_json(&reply)).unwrap();
+        assert_eq!(
+            printed,
+            json!({"replicas": 3, "losing": [{"without_replica": ["copies", text]}]})
+        );
     }
 }

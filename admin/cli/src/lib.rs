@@ -201,6 +201,9 @@ pub enum ServerCommand {
          be completed."
     )]
     Doctor(doctor::DoctorArguments),
+    /// Run the health check of keepalived and ucarp; `cluster vip config` configures them
+    #[command(subcommand)]
+    Vip(vip::HealthCommand),
     /// Reload certificates and configuration without dropping sessions
     #[command(
         after_help = "Example:\n  mailrook reload\n\nLists the changed settings that need a restart."
@@ -243,6 +246,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Doctor(arguments) => doctor::run(&arguments, context),
         ServerCommand::Quota(command) => quota::run(command, context),
         ServerCommand::Autoexpunge(command) => autoexpunge::run(command, context),
+        ServerCommand::Vip(command) => vip::run(vip::Command::Health(command), context),
         ServerCommand::Reload => server::reload(context),
         ServerCommand::Stop => server::stop(context),
     }

@@ -51,7 +51,7 @@ pub struct AccountMoveArguments {
     how: MoveOptions,
 }
 
-/// Options shared by `cluster move` and `rebalance`.
+/// Options shared by `cluster move` and `cluster rebalance`.
 #[derive(Debug, Args)]
 struct MoveOptions {
     /// Set the combined rate limit of all moves, including later ones, in bytes per second; "none"
@@ -67,7 +67,7 @@ struct MoveOptions {
 #[derive(Debug, Args)]
 pub struct RebalanceArguments {
     /// Only show what would be moved
-    #[arg(long = "dry-run", alias = "plan", conflicts_with = "stop")]
+    #[arg(long = "dry-run", conflicts_with = "stop")]
     plan: bool,
     /// Cancel all pending moves; completed moves are not undone
     #[arg(long)]

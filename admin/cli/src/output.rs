@@ -11,7 +11,7 @@ use mailrook_types::ShardId;
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
-use crate::json_names::with_current_names;
+use crate::json_names::to_json;
 
 /// First error in writing to standard output. Global, because all writers share that stream.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
@@ -39,7 +39,7 @@ impl Output {
     /// Prints `value` as JSON, or the result of `text`, depending on the mode.
     pub fn print(&self, value: &impl Serialize, text: impl FnOnce() -> String) {
         if self.json {
-            self.raw(&(with_current_names(value) + "\n"));
+            self.raw(&(to_json(value) + "\n"));
         } else {
             let text = escaped_lines(&text());
             let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };

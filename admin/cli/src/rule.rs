@@ -120,7 +120,7 @@ pub struct TestArguments {
     #[arg(long)]
     proven: bool,
     /// Assume that this account submits the message
-    #[arg(long = "account", alias = "login", value_parser = parse_address, value_name = "ADDRESS")]
+    #[arg(long = "account", value_parser = parse_address, value_name = "ADDRESS")]
     login: Option<Address>,
 }
 

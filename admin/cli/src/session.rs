@@ -24,7 +24,7 @@ pub enum Command {
     )]
     List {
         /// Filter by account
-        #[arg(long = "account", alias = "user", value_parser = Address::parse, value_name = "ADDRESS", conflicts_with = "domain")]
+        #[arg(long = "account", value_parser = Address::parse, value_name = "ADDRESS", conflicts_with = "domain")]
         user: Option<Address>,
         /// Filter by the user's domain
         #[arg(long, value_parser = Domain::parse)]
@@ -59,7 +59,7 @@ pub enum Command {
         #[arg(required_unless_present = "user", conflicts_with = "user")]
         id: Option<String>,
         /// Close all sessions of this account
-        #[arg(long = "account", alias = "user", value_parser = Address::parse, value_name = "ADDRESS")]
+        #[arg(long = "account", value_parser = Address::parse, value_name = "ADDRESS")]
         user: Option<Address>,
         /// Reason to send to the client
         #[arg(long, value_name = "TEXT")]

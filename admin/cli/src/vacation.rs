@@ -34,7 +34,7 @@ pub enum Command {
         #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
         text: String,
         /// First day on which to reply [default: now]
-        #[arg(long = "since", alias = "from", value_name = "DATE")]
+        #[arg(long = "since", value_name = "DATE")]
         from: Option<String>,
         /// Last day on which to reply, inclusive [default: until turned off]
         #[arg(long, value_name = "DATE")]

@@ -174,7 +174,7 @@ impl LoginSettings {
             let cause = "an administrator with fewer rights has set one of its passwords";
             Some((cause, format!("account lockout {address}")))
         } else if !accepts_tokens && !record.credentials.iter().any(reads_mail) {
-            let command = format!("account app-password add {address} --name master");
+            let command = format!("account password add {address} master --app");
             Some(("it has no password for IMAP or POP3", command))
         } else {
             None
@@ -313,7 +313,7 @@ mod tests {
         for (cause, advice, remedy) in [
             (None, "domain add a.test", MetaCommand::AddDomain(user().domain)),
             (None, "account add", add_user(None)),
-            (None, "app-password add u@a.test", put_password),
+            (None, "password add u@a.test master --app", put_password),
             (Some(enable(false)), "account enable u@a.test", enable(true)),
             (Some(policy(suspend)), "domain resume a.test", policy(policies::delete(key))),
         ] {

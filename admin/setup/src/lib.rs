@@ -115,7 +115,7 @@ const DNS_ANSWERS_WITHIN: Duration = Duration::from_secs(6);
 )]
 pub struct SetupArgs {
     /// DNS name of this server, such as mail.example.org
-    #[arg(long, value_name = "NAME", alias = "hostname")]
+    #[arg(long, value_name = "NAME")]
     host_name: Option<String>,
     /// First mail domain (default: the domain of --account)
     #[arg(long, value_name = "DOMAIN")]
@@ -171,7 +171,7 @@ pub struct SetupArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// User that the server runs as when started as root (default: mailrook)
-    #[arg(long = "system-user", alias = "user", value_name = "NAME")]
+    #[arg(long = "system-user", value_name = "NAME")]
     user: Option<String>,
     /// Replace an existing configuration file, keeping a copy of the old one
     #[arg(long)]

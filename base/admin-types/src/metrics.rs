@@ -106,24 +106,6 @@ impl MetricsPage {
         self.add(kind, name, help, [(Vec::new(), value)]);
     }
 
-    /// Also exports a gauge or counter under its former name, if the page has it.
-    pub fn alias(&mut self, name: &str, former: &str) {
-        let (name, former) = (format!("mailrook_{name}"), format!("mailrook_{former}"));
-        let mut repeated = String::new();
-        for line in self.text.lines() {
-            let Some((before, after)) = line.split_once(&name) else {
-                continue;
-            };
-            // Writing to a String does not fail.
-            let _ = match (before, after.starts_with([' ', '{'])) {
-                ("# HELP ", true) => writeln!(repeated, "# HELP {former} Former name of {name}."),
-                ("# TYPE " | "", true) => writeln!(repeated, "{before}{former}{after}"),
-                _ => Ok(()),
-            };
-        }
-        self.text += &repeated;
-    }
-
     /// Text of the page.
     pub fn into_text(self) -> String {
         self.text
@@ -151,23 +133,6 @@ mod tests {
             "# HELP mailrook_x_seconds X.\n# TYPE mailrook_x_seconds histogram\n\
              mailrook_x_seconds_bucket{le=\"0.5\"} 2\nmailrook_x_seconds_bucket{le=\"1\"} 3\n\
              mailrook_x_seconds_bucket{le=\"+Inf\"} 4\nmailrook_x_seconds_sum 5.5\nmailrook_x_seconds_count 4\n"
-        );
-    }
-
-    #[test]
-    fn alias_repeats_exactly_one_metric() {
-        let mut page = MetricsPage::default();
-        let labels = vec![("hook", "a".to_owned())];
-        page.add(MetricKind::Gauge, "open", "Open.", [(labels, 1)]);
-        page.one(MetricKind::Counter, "opened_total", "See mailrook_open too.", 2);
-        let before = page.text.clone();
-        page.alias("open", "old");
-        page.alias("absent", "gone");
-        assert_eq!(
-            page.into_text(),
-            before
-                + "# HELP mailrook_old Former name of mailrook_open.\n# TYPE mailrook_old gauge\n\
-                   mailrook_old{hook=\"a\"} 1\n"
         );
     }
 

@@ -165,7 +165,7 @@ impl<'c> RecoverySession<'c> {
         };
         let copies: Vec<Value> = self.copies.iter().map(report).collect();
         let cluster = format!("{:032x}", self.recovery.cluster_id());
-        let reply = json!({ "cluster": cluster, "node": self.name, "copies": copies });
+        let reply = json!({ "cluster": cluster, "node": self.name, "replicas": copies });
         self.context.output.print(&reply, || {
             let row = |copy: &ReplicaReport| {
                 vec![

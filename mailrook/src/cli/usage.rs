@@ -33,8 +33,8 @@ pub(super) fn read<T: Into<OsString>>(
 ) -> Result<Cli, clap::Error> {
     let mut command = with_familiar_names(Cli::command());
     let line: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
-    let mut matches = syntax::parse(&mut command, line.clone())
-        .map_err(|error| without_variables(error, with_familiar_names(Cli::command()), line))?;
+    let mut matches = syntax::parse(&mut command, &line)
+        .map_err(|error| without_variables(error, with_familiar_names(Cli::command()), &line))?;
     let has_config = matches.value_source("config") == Some(ValueSource::CommandLine);
     let cli =
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
@@ -48,7 +48,7 @@ pub(super) fn read<T: Into<OsString>>(
 
 /// Restates a usage error without the options that the environment sets, which clap lists in the
 /// usage as if they were required.
-fn without_variables(error: clap::Error, root: Command, line: Vec<OsString>) -> clap::Error {
+fn without_variables(error: clap::Error, root: Command, line: &[OsString]) -> clap::Error {
     if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return error;
     }
@@ -85,7 +85,7 @@ mod tests {
             "mailrook account delete a@example.org --yes",
             "mailrook accounts ls",
             "mailrook account passwd set a@example.org --generate",
-            "mailrook dkim add example.org",
+            "mailrook domain dkim add example.org",
             "mailrook queue rm 3-1f4a --yes",
         ] {
             if let Err(error) = read(line.split(' ')) {
@@ -97,9 +97,9 @@ mod tests {
     #[test]
     fn usage_omits_an_option_that_the_environment_sets() {
         let root = || Cli::command().mut_arg("config", |option| option.env("PATH"));
-        let line = Vec::from(["mailrook", "domain", "add"].map(OsString::from));
-        let error = syntax::parse(&mut root(), line.clone()).unwrap_err();
-        let text = without_variables(error, root(), line).render().to_string();
+        let line = ["mailrook", "domain", "add"].map(OsString::from);
+        let error = syntax::parse(&mut root(), &line).unwrap_err();
+        let text = without_variables(error, root(), &line).render().to_string();
         assert!(text.contains("Usage:") && !text.contains("--config"), "{text}");
     }
 

@@ -22,7 +22,6 @@ mod file_watch;
 mod filter;
 mod floor;
 mod formation;
-mod former_metrics;
 mod health;
 mod housekeeping;
 mod jmap;

@@ -17,7 +17,7 @@ use mailrook_web::{HealthSource, Readiness};
 use murder_proxy_sessions::{SHED_SERVICES, shed_clients_while_cut_off};
 use tokio::time::sleep;
 
-use super::{former_metrics::FORMER_METRICS, running_server::RunningServer};
+use super::running_server::RunningServer;
 
 /// Reason reported by the readiness probe while the server is shutting down.
 const STOPPING: &str = "stopping";
@@ -226,10 +226,6 @@ impl HealthSource for RunningServer {
             if let Some(store) = store {
                 let queue = self.queue.add(&mut page, &store);
                 futures::join!(queue, self.health_metrics.add(&mut health, self));
-            }
-            for (name, former) in FORMER_METRICS {
-                page.alias(name, former);
-                health.alias(name, former);
             }
             page.into_text() + health.into_text().as_str()
         }

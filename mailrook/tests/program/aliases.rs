@@ -39,9 +39,9 @@ fn alias_and_account_commands_report_their_actual_effects() {
     assert!(said.contains("old.test") && !said.contains("is not a local domain"), "{said}");
     assert!(done("domain dns old.test").contains("MX"));
 
-    done("account quota ann@a.test 5G --messages 1000");
-    assert!(done("account quota ann@a.test 6GB").ends_with("messages 1000.\n"));
-    assert!(!done("account quota ann@a.test 6GB --messages none").contains("1000"));
+    done("quota set --account ann@a.test 5G --messages 1000");
+    assert!(done("quota set --account ann@a.test 6GB").ends_with("messages 1000.\n"));
+    assert!(!done("quota set --account ann@a.test 6GB --messages none").contains("1000"));
 
     done("alias add info@a.test bob@a.test");
     done("domain catch-all a.test bob@a.test");

@@ -10,11 +10,10 @@ fn app_password_works_for_its_protocols_until_removed() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let user = dev.info["accounts"][0]["user"].as_str().unwrap();
     let app_password = |arguments: &[&str]| {
-        let arguments = [&["account", "app-password"], arguments].concat();
+        let arguments = [&["account", "password"], arguments, &["--app"]].concat();
         dev.admin(&arguments)
     };
-    let phone = ["--name", "Old phone"];
-    let add = [&["add", user, "--scope", "imap", "--json"], &phone[..]].concat();
+    let add = ["add", user, "Old phone", "--scope", "imap", "--json"];
     let (code, printed, said) = app_password(&add);
     assert_eq!(code, 0, "{said}");
     let printed: Value = serde_json::from_str(&printed).unwrap();
@@ -28,7 +27,7 @@ fn app_password_works_for_its_protocols_until_removed() {
     let row = list.lines().nth(1).unwrap();
     assert!(row.starts_with("Old phone  imap, pop3  "), "{list}");
 
-    let remove = [&["remove", user], &phone[..]].concat();
+    let remove = ["remove", user, "Old phone"];
     let (code, said, _) = app_password(&remove);
     assert_eq!(code, 0);
     let ended = "Removed the app password \"Old phone\"; closing its session.\n";

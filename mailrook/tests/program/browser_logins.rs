@@ -54,7 +54,7 @@ fn password_change_and_session_kill_end_browser_and_imap_sessions() {
     let mut events = curl(&dev, path, &cookie).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(events.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().starts_with("retry:")));
-    let (_, list, _) = dev.admin(&["session", "list", "--user", user]);
+    let (_, list, _) = dev.admin(&["session", "list", "--account", user]);
     let id = list.split_whitespace().find(|word| word.starts_with("browser-"));
     assert_eq!(dev.admin(&["session", "kill", id.expect(&list)]).0, 0);
     assert_eq!(wait(&mut events), Some(0), "the server ends the stream");

@@ -169,7 +169,7 @@ fn cluster_verify_finds_replicas_equal_during_delivery() {
             let printed: Value = serde_json::from_str(&printed).unwrap();
             for shard in printed["shards"].as_array().unwrap() {
                 assert_eq!(shard["verdict"], "equal");
-                assert_eq!(shard["copies"].as_array().unwrap().len(), 3, "{shard}");
+                assert_eq!(shard["replicas"].as_array().unwrap().len(), 3, "{shard}");
             }
         }
         assert_eq!(under_load, 3, "too few comparisons ran under load");

@@ -314,7 +314,7 @@ fn cluster_recover_restores_lost_quorum_from_one_replica() {
     nodes[1].stop();
 
     let shown = nodes[1].json(&["cluster", "recover", "--json"]).unwrap();
-    let copies = shown["copies"].as_array().unwrap();
+    let copies = shown["replicas"].as_array().unwrap();
     assert_eq!(copies.len(), 3, "{shown}");
     assert_eq!(copies[0]["others"].as_array().unwrap().len(), 2);
     assert!(copies[0]["log_time"].as_str().unwrap().starts_with("20"));

@@ -111,8 +111,8 @@ fn phishing_is_journaled_found_exported_and_removed() {
     }
 
     assert_eq!(node.run(&["message", "remove", "--yes"]).0, 2);
-    assert_eq!(node.run(&["message", "remove", "--from", "eve"]).0, 2);
-    assert_eq!(node.run(&["message", "remove", "--from", "", "--yes"]).0, 1);
+    assert_eq!(node.run(&["message", "remove", "--sender", "eve"]).0, 2);
+    assert_eq!(node.run(&["message", "remove", "--sender", "", "--yes"]).0, 1);
     // This also matches a report, which must stay.
     let remove = "message remove --subject password";
     assert!(done(&format!("{remove} --dry-run")).contains("2 messages would be"));

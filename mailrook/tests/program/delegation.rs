@@ -64,9 +64,9 @@ fn team_membership_changes_apply_to_open_sessions_on_other_nodes() {
     let said = imap.line();
     assert!(said.contains("no longer shared with you"), "{said}");
 
-    admin("account share user1@example.test user2@example.test read");
+    admin("share add user1@example.test user2@example.test read");
     assert_eq!(
-        admin("account unshare user1@example.test user2@example.test"),
+        admin("share remove user1@example.test user2@example.test"),
         "Revoked: user2@example.test may read all mailboxes of user1@example.test.\n"
     );
 }

@@ -75,23 +75,23 @@ fn received_dmarc_and_tls_reports_are_summarised_and_deduplicated() {
     let mut machines = start_server();
     let node = &mut machines.nodes[0];
     node.done(&["account", "add", "dmarc@example.test", "--generate"]);
-    assert!(node.done(&["report", "dmarc"]).starts_with("No DMARC reports"));
+    assert!(node.done(&["domain", "report", "dmarc"]).starts_with("No DMARC reports"));
     let first = dmarc_report("example.test", "One");
     send(node, "postmaster@example.test", &first);
     send(node, "postmaster@example.test", &dmarc_report("foreign.test", "One"));
     send(node, "dmarc@example.test", &dmarc_report("example.test", "Two"));
-    assert_eq!(node.json(&["report", "dmarc", "--json"]).unwrap()["messages"], 42);
+    assert_eq!(node.json(&["domain", "report", "dmarc", "--json"]).unwrap()["messages"], 42);
 
-    let add = ["report", "mailbox", "add", "dmarc@example.test"];
+    let add = ["domain", "report", "mailbox", "add", "dmarc@example.test"];
     assert!(node.done(&add).starts_with("Added"));
     assert!(node.done(&add).contains("already"));
-    let listed = lines(&node.done(&["report", "mailbox", "list"]));
+    let listed = lines(&node.done(&["domain", "report", "mailbox", "list"]));
     assert_eq!(listed[1..], ["alice@example.test no example.test", "dmarc@example.test yes"]);
     node.kill();
     node.serve();
     node.until_ready();
     send(node, "dmarc@example.test", &first);
-    let summary = lines(&node.done(&["report", "dmarc", "Example.test."]));
+    let summary = lines(&node.done(&["domain", "report", "dmarc", "Example.test."]));
     assert!(summary[0].ends_with(": 84 messages, of which 4 failed."), "{summary:#?}");
     let sources = [
         "example.test 203.0.113.9 4 4 0 0 0 4 One, Two",
@@ -99,7 +99,7 @@ fn received_dmarc_and_tls_reports_are_summarised_and_deduplicated() {
     ];
     assert_eq!(summary[3..5], sources);
     assert!(summary[8].contains("foreign.test is not a local domain"), "{summary:#?}");
-    let recent = node.json(&["report", "dmarc", "--since", "1d", "--json"]).unwrap();
+    let recent = node.json(&["domain", "report", "dmarc", "--since", "1d", "--json"]).unwrap();
     assert_eq!(recent["reports"], 0);
 
     let folder = tempfile::tempdir().unwrap();
@@ -109,14 +109,15 @@ fn received_dmarc_and_tls_reports_are_summarised_and_deduplicated() {
     {
         fs::write(folder.path().join(name), content).unwrap();
     }
-    let (code, printed, _) = node.run(&["report", "import", folder.path().to_str().unwrap()]);
+    let (code, printed, _) =
+        node.run(&["domain", "report", "import", folder.path().to_str().unwrap()]);
     let outcomes = [
         "a: already counted the DMARC report",
         "b: rejected: no report found",
         "c: added the TLS report",
     ];
     assert!(code == 1 && outcomes.iter().all(|outcome| printed.contains(outcome)), "{printed}");
-    let summary = lines(&node.done(&["report", "tls"]));
+    let summary = lines(&node.done(&["domain", "report", "tls"]));
     assert_eq!(summary[3], "example.test Sender sts mx.example.test 9 4");
     assert_eq!(summary[6], "example.test Sender mx.example.test certificate-expired 4");
 }
@@ -125,9 +126,10 @@ fn received_dmarc_and_tls_reports_are_summarised_and_deduplicated() {
 fn dkim_rotation_shows_the_records_to_publish() {
     let machines = start_server();
     let node = &machines.nodes[0];
-    let rotate =
-        |option: &[&str]| node.done(&[&["dkim", "rotate", "example.test"], option].concat());
-    let list = || node.done(&["dkim", "list", "example.test"]);
+    let rotate = |option: &[&str]| {
+        node.done(&[&["domain", "dkim", "rotate", "example.test"], option].concat())
+    };
+    let list = || node.done(&["domain", "dkim", "list", "example.test"]);
     assert!(rotate(&["--every", "180d"]).contains("every 180 days"));
     assert_eq!(list().matches("every 180 days").count(), 2);
 

@@ -172,7 +172,8 @@ fn bounce_to_a_local_system_sender_goes_to_postmaster() {
         assert_eq!(sendmail(&dev, &["-f", sender, "x@far.test"], &text).0, 0);
     }
     wait_for_mailq(&dev, |listed| listed.matches("x@far.test").count() == 2);
-    let (code, _, error) = dev.admin(&["queue", "delete", "--bounce", "--to", "far.test", "--yes"]);
+    let (code, _, error) =
+        dev.admin(&["queue", "delete", "--bounce", "--recipient", "far.test", "--yes"]);
     assert_eq!(code, 0, "{error}");
     let mail = inbox(&dev, 0, 2);
     assert!(mail.contains("text of deploy") && mail.contains("text of postgres"), "{mail}");

@@ -1,4 +1,4 @@
-//! `mailrook erase-deleted` removes deleted mail from the files of all nodes, and says where it could not.
+//! `mailrook cluster erase-deleted` removes deleted mail from the files of all nodes, and says where it could not.
 
 use std::fs;
 
@@ -105,7 +105,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
         .unwrap();
     }
     // This also moves all messages from the log into the same files.
-    let (code, printed, said) = node.run(&["erase-deleted"]);
+    let (code, printed, said) = node.run(&["cluster", "erase-deleted"]);
     assert_eq!(code, 0, "{printed}{said}");
     assert!(said.contains("waits five minutes"), "{said}");
     assert!(printed.starts_with("Deleted mail was erased on n1, n2, n3."), "{printed}");
@@ -123,7 +123,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     wait_until(TIMEOUT, "its end", || kept_bytes().is_null()).unwrap();
 
     machines.nodes[2].stop();
-    let (code, printed, _) = machines.nodes[0].run(&["erase-deleted", "--no-wait"]);
+    let (code, printed, _) = machines.nodes[0].run(&["cluster", "erase-deleted", "--no-wait"]);
     assert_eq!(code, 1, "{printed}");
     assert!(printed.contains("on n3: the node did not respond"), "{printed}");
     assert!(printed.contains("deleted in the last five minutes"), "{printed}");
@@ -145,7 +145,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     machines.nodes.iter().for_each(Node::until_ready);
     let node = &machines.nodes[0];
     wait_until(TIMEOUT, "a complete erasure", || {
-        let (code, printed, said) = node.run(&["erase-deleted", "--no-wait"]);
+        let (code, printed, said) = node.run(&["cluster", "erase-deleted", "--no-wait"]);
         (code == 0).then_some(()).ok_or(printed + &said)
     })
     .unwrap();

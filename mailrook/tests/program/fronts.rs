@@ -123,7 +123,7 @@ fn shown(dev: &Dev, asked: usize, name: &str) -> Result<(Value, u64), String> {
     let nodes: Value = serde_json::from_str(&listed).unwrap();
     let mut nodes = nodes.as_array().unwrap().iter();
     let node = nodes.find(|node| node["name"] == name).unwrap();
-    Ok((node["front"].clone(), node["copies"].as_u64().unwrap()))
+    Ok((node["front"].clone(), node["replicas"].as_u64().unwrap()))
 }
 
 #[test]
@@ -183,9 +183,9 @@ fn front_end_node_holds_no_replicas_and_is_removed_immediately() {
         nodes.find(|node| node["name"] == name).unwrap().clone()
     };
     assert_eq!(of("node4")["front"], serde_json::json!(["front", "proxy"]));
-    assert_eq!(of("node4")["copies"], 0);
+    assert_eq!(of("node4")["replicas"], 0);
     assert_eq!(of("node1")["front"], Value::Null);
-    assert_eq!(of("node1")["copies"], 9);
+    assert_eq!(of("node1")["replicas"], 9);
     let (_, text, _) = dev.admin_of(0, &["status"]);
     assert!(text.contains("front, proxy"), "{text}");
     let data = dev.config_of(FRONT).parent().unwrap().join("store");

@@ -264,7 +264,7 @@ fn use_unreachable_identity_provider(cluster: &mut Cluster, settings: &str) {
 
 fn deliver_with_site_script(cluster: &Cluster, commands: &str) {
     let script = format!("require \"fileinto\"; {commands}");
-    let put = ["sieve", "put", "site", "before"];
+    let put = ["sieve", "put", "--site", "before"];
     let stored = cluster.observer().run_typing(&put, &script);
     assert_eq!(stored.0, 0, "{stored:?}");
     cluster.submit(USER);
@@ -585,14 +585,14 @@ fn automatic_outbound_hold_shows_in_every_health_report() {
         subsystem: "sending",
         says: "Outbound mail of a@example.test is on hold",
         cause: |cluster| {
-            let limits = ["sending", "limits", "site", "--hold-recipients", "1"];
+            let limits = ["sending", "limits", "--site", "--hold-recipients", "1"];
             cluster.patient().done(&limits);
             for recipient in ["b@one.test", "b@two.test", "b@three.test"] {
                 cluster.submit(recipient);
             }
         },
         repair: |cluster| {
-            let release = ["sending", "release", USER, "--delete", "--yes"];
+            let release = ["queue", "release", "--ongoing", "--account", USER, "--delete", "--yes"];
             cluster.patient().done(&release);
         },
     }]);

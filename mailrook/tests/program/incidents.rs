@@ -139,50 +139,50 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     assert_eq!(added.0, 0, "{added:?}");
     let mut smtp = log_in(node);
 
-    done("sending limits site --hold-recipients 2");
+    done("sending limits --site --hold-recipients 2");
     submit(&mut smtp, &["a@x.test", "b@x.test", "c@y.test"]);
-    expect_json(node, "sending holds", "/holds/0/cause", json!("spike"));
+    expect_json(node, "queue holds", "/holds/0/cause", json!("spike"));
     submit(&mut smtp, &["d@x.test", "bob@a.test"]);
     expect_json(node, "queue summary", "/senders/top/0/held", json!(3));
     expect_json(node, "account show bob@a.test", "/usage/messages", json!(1));
     assert!(done("queue summary").contains(USER));
     let status = node.run(&["status"]).1;
     assert!(status.contains("ann@a.test is on hold"), "{status}");
-    let refusal = node.refused(&["queue", "release", "--user", USER]);
+    let refusal = node.refused(&["queue", "release", "--account", USER]);
     let advice = format!("queue release --account {USER} --ongoing");
     assert!(refusal.contains(&advice), "{refusal}");
     default.expect(&[]);
 
-    let said = done("sending release <Ann@a.test>");
+    let said = done("queue release --ongoing --account <Ann@a.test>");
     assert!(said.contains("Released 3 queued jobs"), "{said}");
     submit(&mut smtp, &["e@x.test"]);
     let mut sent = vec!["a@x.test", "b@x.test", "c@y.test", "d@x.test", "e@x.test"];
     default.expect(&sent);
     expect_json(node, "queue summary", "/jobs", json!(0));
 
-    assert!(done("sending hold ann@a.test").contains("is on hold"));
+    assert!(done("queue hold --ongoing --account ann@a.test").contains("is on hold"));
     submit(&mut smtp, &["spam@x.test"]);
     done("account forward set ann@a.test fwd@x.test");
     submit(&mut smtp, &[USER]);
     done("account forward off ann@a.test");
-    let said = done("sending release ann@a.test --delete --yes");
+    let said = done("queue release --ongoing --account ann@a.test --delete --yes");
     assert!(said.contains("Deleted 1 queued job."), "{said}");
     assert!(said.contains("Kept 1 queued job on hold"), "{said}");
     expect_json(node, "queue summary", "/senders/top/0/held", json!(1));
-    done("queue release --user ann@a.test");
+    done("queue release --account ann@a.test");
     sent.push("fwd@x.test");
     default.expect(&sent);
 
-    done("sending hold ann@a.test");
+    done("queue hold --ongoing --account ann@a.test");
     submit(&mut smtp, &["f@x.test", "g@partner.test"]);
     done(&format!("sending relay set a.test 127.0.0.1:{}", own.port));
-    done("sending release ann@a.test");
+    done("queue release --ongoing --account ann@a.test");
     own.expect(&["f@x.test"]);
     sent.push("g@partner.test");
     default.expect(&sent);
 
     // A hold on one job outlasts the account's, even if it comes later.
-    done("sending hold ann@a.test");
+    done("queue hold --ongoing --account ann@a.test");
     submit(&mut smtp, &["suspect@x.test"]);
     let held = node.json(&["queue", "list", "--state", "held", "--json"]).unwrap();
     let id = held["queued"][0]["id"].as_str().unwrap();
@@ -194,7 +194,7 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     // Quarantined mail outlasts an account's hold, whichever came first.
     done("rule add --origin submitted --recipient @q.test --action hold");
     submit(&mut smtp, &["before@q.test"]);
-    done("sending hold ann@a.test");
+    done("queue hold --ongoing --account ann@a.test");
     submit(&mut smtp, &["after@q.test"]);
     for options in [" --ongoing", " --ongoing --delete --yes", ""] {
         let said = done(&format!("queue release --account {USER}{options}"));
@@ -205,17 +205,17 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
 
     let (_, _, warned) = node.run(&["sending", "relay", "set", "typo@a.test", "127.0.0.1"]);
     assert!(warned.contains("neither an account nor an alias"), "{warned}");
-    assert_eq!(node.run(&["sending", "limits", USER, "--messages", "0"]).0, 2);
+    assert_eq!(node.run(&["sending", "limits", "--account", USER, "--messages", "0"]).0, 2);
 
-    done("sending limits ann@a.test --recipients 1");
+    done("sending limits --account ann@a.test --recipients 1");
     assert!(smtp.ask("MAIL FROM:<ann@a.test>").starts_with("250"));
     smtp.ask("RCPT TO:<h@x.test>");
     let reply = smtp.ask("RCPT TO:<i@x.test>");
     assert!(reply.contains("limit of 1 recipients"), "{reply}");
-    let show = "sending limits ann@a.test";
+    let show = "sending limits --account ann@a.test";
     expect_json(node, show, "/limits/recipients/set_by", json!("account"));
     // The count starts again if the hour ends during the test.
-    let shown = node.json(&["sending", "limits", USER, "--json"]).unwrap();
+    let shown = node.json(&["sending", "limits", "--account", USER, "--json"]).unwrap();
     let count = shown["limits"]["messages"]["count"].as_u64();
     assert!(count.is_some_and(|count| count <= 9), "{shown}");
 }

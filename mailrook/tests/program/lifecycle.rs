@@ -67,7 +67,7 @@ fn renamed_addresses_still_receive_mail_and_offboarding_forwards_it() {
     submit(node, "ann@b.test", "bob+x@b.test");
     await_messages(node, "bob@a.test", 1);
 
-    done(node, "mailbox share bob@a.test INBOX anyone read");
+    done(node, "share add bob@a.test anyone read --mailbox INBOX");
     let said = done(node, "domain rename a.test c.test --dry-run");
     assert!(said.starts_with("2 accounts and 1 alias would"), "{said}");
     done(node, "rule add --recipient old@a.test --action reject");
@@ -150,7 +150,7 @@ fn domain_restore_recreates_rules_before_accounts() {
         "rule add --sender spam@far.test --action reject --domain a.test",
         "account send-as add ann@a.test bob@a.test",
         "alias add staff@a.test ann@a.test",
-        "mailbox share bob@a.test INBOX staff@a.test read",
+        "share add bob@a.test staff@a.test read --mailbox INBOX",
     ] {
         done(node, line);
     }

@@ -1,4 +1,4 @@
-//! Busy accounts: `rebalance` puts them on different shards.
+//! Busy accounts: `cluster rebalance` puts them on different shards.
 
 use serde_json::Value;
 
@@ -33,8 +33,8 @@ fn rebalance_moves_busy_accounts_to_separate_shards() {
     let accounts = dev.info["accounts"].as_array().unwrap();
     let (one, two) = (&accounts[0], &accounts[1]);
     let users: Vec<&str> = [one, two].map(|of| of["user"].as_str().unwrap()).to_vec();
-    ask(&dev, &["mailbox", "move", users[0], users[1], "--to", "shard:1"]);
-    let plan = |dev: &Dev| ask(dev, &["rebalance", "--plan"]);
+    ask(&dev, &["cluster", "move", users[0], users[1], "--to", "shard:1"]);
+    let plan = |dev: &Dev| ask(dev, &["cluster", "rebalance", "--dry-run"]);
     let moves = |plan: &Value| -> Vec<Value> {
         let all = plan["moves"].as_array().unwrap().iter();
         let ours = all.filter(|of| users.iter().any(|user| of["user"] == **user));
@@ -62,14 +62,14 @@ fn rebalance_moves_busy_accounts_to_separate_shards() {
     let load = |of: &Value, field: &str| of[field].as_u64().unwrap();
     assert!(load(&from, "load") > load(&from, "load_after"), "{busy}");
     assert!(load(&to, "load") < load(&to, "load_after"), "{busy}");
-    let (_, table, _) = dev.admin(&["rebalance", "--plan"]);
+    let (_, table, _) = dev.admin(&["cluster", "rebalance", "--dry-run"]);
     assert!(table.contains("LOAD/H") && table.contains(why), "{table}");
     let (_, figures) = http(dev.port_of(0, "http"), "/metrics");
     let counted = |line: &str| line.starts_with("mailrook_shard_load{shard=\"1\"} ");
     assert!(figures.lines().any(counted), "{figures}");
 
     // The load moves with the account, so that it stays there.
-    ask(&dev, &["rebalance"]);
+    ask(&dev, &["cluster", "rebalance"]);
     let after = plan(&dev);
     assert_eq!(moves(&after), [] as [Value; 0], "{after}");
 }

@@ -31,7 +31,7 @@ fn default_quota_is_enforced_shown_and_warned_of() {
     says("account add zoe@a.test --no-password", "can receive");
     assert_eq!(send("zoe@a.test"), "250");
 
-    says("quota default 5G --messages 1", "1 account is over quota");
+    says("quota set --site 5G --messages 1", "1 account is over quota");
     assert_eq!(send("zoe@a.test"), "452");
     says("account show zoe@a.test", "1 (site default)");
     wait_until(TIMEOUT, "the warning and the metric", || {
@@ -53,15 +53,15 @@ fn default_quota_is_enforced_shown_and_warned_of() {
     assert!(!run("status").1.contains("zoe@a.test"));
 
     assert_eq!([send("bob@a.test"), send("bob@a.test")], ["250", "452"]);
-    says("quota default --domain B.test --messages none", "unlimited");
+    says("quota set --domain B.test --messages none", "unlimited");
     says("account rename bob@a.test bob@b.test", "bob@b.test");
     assert_eq!(send("bob@b.test"), "250");
-    says("account quota zoe@a.test --messages none", "unlimited.");
-    says("account quota zoe@a.test 1GB", "messages unlimited.");
+    says("quota set --account zoe@a.test --messages none", "unlimited.");
+    says("quota set --account zoe@a.test 1GB", "messages unlimited.");
     assert_eq!(send("zoe@a.test"), "250");
-    says("account quota zoe@a.test --messages default", "1 (site");
+    says("quota set --account zoe@a.test --messages default", "1 (site");
     assert_eq!(send("zoe@a.test"), "452");
-    says("quota default", "b.test");
+    says("quota show", "b.test");
 
     let (code, _, asked) = run("autoexpunge set --trash 30d");
     assert!(code == 2 && asked.contains("permanently"), "{asked}");

@@ -196,7 +196,7 @@ fn finding_out(site: &mut Site) {
         Timestamp::now().as_secs() - 86_400
     );
     fs::write(site.folder.path().join("report.xml"), report).unwrap();
-    site.run("mailrook report import report.xml");
+    site.run("mailrook domain report import report.xml");
     site.recipe("Who sends mail in our name?", &["203.0.113.9"]);
 }
 

@@ -34,7 +34,7 @@ fn admin_token_is_limited_to_its_role_until_revoked() {
     for (line, status, text) in [
         ("admin whoami", 0, "domain (example.test)"),
         ("account remove user2@example.test --yes", 0, "user2"),
-        ("report dmarc example.test", 0, ""),
+        ("domain report dmarc example.test", 0, ""),
         ("domain add other.test", 1, "role"),
         ("admin set user1@example.test --role site", 1, "role"),
     ] {

@@ -92,7 +92,7 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
         "account send-as add alice@example.test boss@b.test",
         "rule add --sender spam.test --action reject --account <bob@b.test>",
         "journal add in@archive.test --domain b.test.",
-        "quota default --domain @b.test 5G",
+        "quota set --domain @b.test 5G",
     ] {
         says(line, &[]);
     }
@@ -101,7 +101,7 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
     for filter in ["--all", "--from <>", "--bounce --to archive.test"] {
         says(&format!("queue delete {filter} --yes"), &["left out 1 journal report"]);
     }
-    says("queue delete --to in@archive.test --yes", &["1 job deleted"]);
+    says("queue delete --recipient in@archive.test --yes", &["1 job deleted"]);
     wait_until(TIMEOUT, "the trace", || {
         check(node, "trace bob@b.test", 0, &["by administrator ", "without a bounce"])
     })
@@ -162,8 +162,11 @@ fn rename_lists_settings_left_on_the_old_address_and_old_names_stay_searchable()
     says("account disable bob@example.test", &[]);
     says("account team add bob@example.test alice@example.test", &["still has a password"]);
     send(node, "bob@example.test");
-    says("dkim rotate example.test --every 1y", &["365 days"]);
-    says("domain rename example.test new.test --yes", &["dkim rotate new.test --every 365d"]);
+    says("domain dkim rotate example.test --every 1y", &["365 days"]);
+    says(
+        "domain rename example.test new.test --yes",
+        &["domain dkim rotate new.test --every 365d"],
+    );
     wait_until(TIMEOUT, "the trace", || check(node, "trace bob@new.test", 0, &["hello"])).unwrap();
     says("audit bob@new.test", &["account-disable"]);
 
@@ -184,7 +187,7 @@ fn rename_lists_settings_left_on_the_old_address_and_old_names_stay_searchable()
     ] {
         check(node, line, 2, &["--yes"]).unwrap();
     }
-    check(node, "account share alice@new.test rob@new.test write", 2, &["full"]).unwrap();
+    check(node, "share add alice@new.test rob@new.test write", 2, &["full"]).unwrap();
 }
 
 #[test]
@@ -193,7 +196,7 @@ fn account_removal_lists_its_held_mail() {
     let node = &machines.nodes[0];
     let add = ["account", "add", "ann@example.test", "--password-stdin"];
     assert_eq!(node.run_typing(&add, "correct horse").0, 0);
-    node.done(&["sending", "hold", "ann@example.test"]);
+    node.done(&["queue", "hold", "--ongoing", "--account", "ann@example.test"]);
     let (mut smtp, _) = Session::open(node.port("submission"));
     for line in [
         "EHLO client.test",

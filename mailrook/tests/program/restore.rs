@@ -83,7 +83,12 @@ fn dkim_records(node: &Node) -> Vec<String> {
 
 /// Stores a script, as the active one if it is the user's.
 fn put_script(node: &Node, owner: &str, name: &str, text: &str) {
-    let mut put = vec!["sieve", "put", owner, name];
+    let scope = match owner {
+        "site" => "--site".to_owned(),
+        USER => format!("--account={owner}"),
+        _ => format!("--domain={owner}"),
+    };
+    let mut put = vec!["sieve", "put", &scope, name];
     put.extend((owner == USER).then_some("--activate"));
     let (code, _, said) = node.run_typing(&put, text);
     assert_eq!(code, 0, "{said}");
@@ -269,7 +274,7 @@ fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     first.done(&["account", "forward", "off", USER]);
     let said = restore(first, &["account", USER, "--dry-run"]);
     assert!(said.contains("lacks 45"), "{said}");
-    let said = restore(first, &["account", USER, "--folder", "Projects"]);
+    let said = restore(first, &["account", USER, "--mailbox", "Projects"]);
     assert!(said.contains("30 messages were restored"), "{said}");
     assert!(said.contains("only with the whole account"), "{said}");
     assert_eq!(content(&mut imap, "Projects"), before[1], "as it was");
@@ -280,7 +285,7 @@ fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     let said = restore(first, &["account", USER]);
     assert!(said.contains("none of these are missing"), "{said}");
     let merged = sieve(first);
-    assert_eq!(first.done(&["sieve", "get", USER]), "keep; # new");
+    assert_eq!(first.done(&["sieve", "get", "--account", USER]), "keep; # new");
     assert_eq!(merged["scripts"].as_array().unwrap().len(), 2, "{merged}");
     assert_eq!(merged["scripts"][1]["digest"], filters["scripts"][0]["digest"]);
     assert_eq!(merged["forwarding"]["targets"], serde_json::json!([]));
@@ -313,7 +318,7 @@ fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     assert_eq!(sync(second, &local), files, "nothing is downloaded again");
     assert_eq!((pop3_names(second), dkim_records(second)), (names, keys));
     assert_eq!(sieve(second), filters);
-    assert_eq!(second.done(&["sieve", "get", "site"]), "keep;");
+    assert_eq!(second.done(&["sieve", "get", "--site"]), "keep;");
     append(&mut imap, "INBOX", "new");
     wait_until(TIMEOUT, "a token for others", || {
         second.json(&["node", "token", "--json"]).map(drop)
@@ -443,8 +448,8 @@ fn domain_or_selected_messages_are_restored_and_bad_arguments_explained() {
     }
 
     // The account is above its quota when all of the domain is removed.
-    node.done(&["account", "quota", USER, "none", "--messages", "2"]);
-    node.done(&["quota", "default", "--messages", "1"]);
+    node.done(&["quota", "set", "--account", USER, "none", "--messages", "2"]);
+    node.done(&["quota", "set", "--site", "--messages", "1"]);
     let had = content(&mut imap, "INBOX");
     assert_eq!(had.len(), before.len());
     put_script(node, "example.test", "after", "keep;");
@@ -455,7 +460,7 @@ fn domain_or_selected_messages_are_restored_and_bad_arguments_explained() {
     node.done(&["domain", "remove", "example.test", "--yes"]);
     node.done(&[&["restore", "domain", "example.test"], &from[..4]].concat());
     assert_eq!(content(&mut login(node), "INBOX"), had);
-    assert_eq!(node.done(&["sieve", "get", "example.test"]), "keep;");
+    assert_eq!(node.done(&["sieve", "get", "--domain", "example.test"]), "keep;");
     let uses = login(node).tagged("g", r#"LIST (SPECIAL-USE) "" (Archive Sent)"#);
     let uses: Vec<&str> = uses.lines().filter(|line| line.starts_with('*')).collect();
     assert_eq!(uses, [r#"* LIST (\Sent) "/" Archive"#]);
@@ -549,7 +554,7 @@ fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
 
     // A colleague gets a copy, once, and a file is exported.
     for _ in 0..2 {
-        restore(&["account", USER, "--into", BOB, "--into-folder", "Alice"]);
+        restore(&["account", USER, "--into", BOB, "--into-mailbox", "Alice"]);
         assert_eq!(message_count(node, BOB, "Alice/INBOX"), 2);
     }
     assert_eq!(message_count(node, BOB, "INBOX"), 0);

@@ -182,7 +182,7 @@ fn restore_onto_small_disks() {
         let status = machines.nodes[0].json(&["status", "--json"])?;
         let is_empty = |list: &str| status["cluster"][list].as_array().is_some_and(Vec::is_empty);
         let is_settled = is_empty("under_replicated") && is_empty("healing");
-        (is_settled && status["cluster"]["copies"] == 1)
+        (is_settled && status["cluster"]["replicas"] == 1)
             .then_some(())
             .ok_or_else(|| status.to_string())
     })

@@ -117,7 +117,7 @@ fn proxy_names_each_client_and_a_forwarder_is_reported() {
     let header = forward(&mut proxy, "192.0.2.1", PASSWORD);
     assert!(header.starts_with("HTTP/1.1 200"), "{header}");
     assert!(header.contains("strict-transport-security"), "{header}");
-    let sessions = || node.done(&["session", "list", "--user", USER, "--json"]);
+    let sessions = || node.done(&["session", "list", "--account", USER, "--json"]);
     assert!(sessions().contains("192.0.2.1"));
     assert!(forward(&mut proxy, "192.0.2.2", "wrong").starts_with("HTTP/1.1 401"));
     assert!(!sessions().contains("192.0.2."));

@@ -106,7 +106,7 @@ fn restricted_alias_accepts_only_permitted_senders_even_after_a_rename() {
     assert!(said.contains("anna@a.test, @partner.example"), "{said}");
     assert!(send(&dev, "anna@a.test", "all+x@b.test", "x").starts_with("550 5.7.1"));
     let test = |user: &str| {
-        let line = format!("rule test --sender {user} --login {user} --recipient all@a.test");
+        let line = format!("rule test --sender {user} --account {user} --recipient all@a.test");
         done(&dev, &line)
     };
     assert!(test("anna@a.test").contains("no rule applies"));

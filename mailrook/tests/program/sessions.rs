@@ -79,7 +79,7 @@ fn session_survives_failover_and_is_listed_and_killed_from_any_node() {
     dev.kill_node(leader);
     let status = imap.tagged("b", "STATUS INBOX (MESSAGES)");
     assert!(status.contains("b OK"), "{status}");
-    let list = list_sessions(&dev, asked, &["--user", owner], 1);
+    let list = list_sessions(&dev, asked, &["--account", owner], 1);
     let session = &list["sessions"][0];
     assert_eq!(session["mailbox"], "INBOX", "{list}");
     let id = session["id"].as_str().unwrap();
@@ -107,7 +107,7 @@ fn session_survives_failover_and_is_listed_and_killed_from_any_node() {
     }
 
     // Any node can end the session; the exit status shows that one node was unreachable.
-    let kill = ["session", "kill", "--user", owner];
+    let kill = ["session", "kill", "--account", owner];
     let kill = [&kill[..], &["--reason", "go away", "--json"]].concat();
     let (code, printed, said) = dev.admin_of(asked, &kill);
     assert_eq!(code, NOT_REACHED, "{said}");
@@ -157,7 +157,7 @@ fn revoking_access_closes_sessions_on_other_nodes() {
         pop3.send(&command);
         assert!(pop3.line().starts_with("+OK"));
     }
-    ask(&dev, 0, &["account", "app-password", "add", &user, "--name", "Backdoor"]);
+    ask(&dev, 0, &["account", "password", "add", &user, "Backdoor", "--app"]);
     let (code, _, warned) = dev.admin(&["account", "password", "set", &user, "--generate"]);
     assert!(code == 0 && warned.contains("\"Backdoor\""), "{warned}");
     assert!(pop3.line().starts_with("-ERR"));
@@ -182,13 +182,14 @@ fn admin_commands_reject_or_warn_of_mistaken_input() {
         let output = printed + said.as_str();
         assert!(code == expected && output.contains(words), "{arguments:?}: {code} {output}");
     };
-    says(&["session", "kill", "--user", user], 0, "no such session");
-    says(&["session", "kill", "--user", "typo@example.test"], 1, "typo@example.test");
+    says(&["session", "kill", "--account", user], 0, "no such session");
+    says(&["session", "kill", "--account", "typo@example.test"], 1, "typo@example.test");
 
-    let quota = node.json(&["account", "quota", user, "--messages", "7", "--json"]).unwrap();
+    let quota =
+        node.json(&["quota", "set", "--account", user, "--messages", "7", "--json"]).unwrap();
     assert_eq!(quota["account"]["quota_bytes"], 1 << 20);
-    says(&["account", "quota", user, "0"], 2, "\"none\"");
-    says(&["account", "quota", user, "none"], 0, "size unlimited, messages 7");
+    says(&["quota", "set", "--account", user, "0"], 2, "\"none\"");
+    says(&["quota", "set", "--account", user, "none"], 0, "size unlimited, messages 7");
     says(&["account", "password", "remove", user, "main"], 0, "the last password");
 
     let file = machines.data("empty");

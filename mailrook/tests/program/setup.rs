@@ -64,7 +64,8 @@ impl Machine {
 
     /// The setup command, with options for this machine's folders and ports.
     fn setup(&self, arguments: &[&str]) -> Command {
-        let mut command = self.command(&["setup", "--user", "nobody", "--dns-server", &self.dns]);
+        let mut command =
+            self.command(&["setup", "--system-user", "nobody", "--dns-server", &self.dns]);
         command.arg("--data-dir").arg(self.folder.path().join("data"));
         command.arg("--letsencrypt").arg(self.folder.path());
         for service in &SERVICES[..8] {
@@ -185,7 +186,10 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
         (&report["runs"], &report["domain"]),
         (&Value::Bool(true), &Value::from("example.test"))
     );
-    assert_eq!(machine.admin(&["dkim", "list", "example.test"]).as_array().unwrap().len(), 2);
+    assert_eq!(
+        machine.admin(&["domain", "dkim", "list", "example.test"]).as_array().unwrap().len(),
+        2
+    );
     assert_eq!(fs::read_to_string(machine.config()).unwrap(), written);
     drop(server);
 
@@ -318,7 +322,7 @@ async fn killed_setup_resumes_without_duplicating_keys_or_accounts() {
     let (code, printed, said) = typed(machine.first(), PASSWORD);
     assert_eq!(code, 0, "{printed}{said}");
     let _server = machine.serve();
-    let keys = machine.admin(&["dkim", "list", "example.test"]);
+    let keys = machine.admin(&["domain", "dkim", "list", "example.test"]);
     assert_eq!(keys.as_array().unwrap().len(), 2, "{keys}");
     let accounts = machine.admin(&["account", "list"]);
     assert_eq!(accounts.as_array().unwrap().len(), 1, "{accounts}");

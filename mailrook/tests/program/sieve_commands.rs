@@ -18,13 +18,13 @@ fn sieve_vacation_and_forward_commands_apply_changes_or_explain_refusal() {
     done("account add bob@a.test --no-password");
 
     let text = "# Grüße\r\nkeep;";
-    let (_, said, _) = put("sieve put ann@a.test rules", text);
+    let (_, said, _) = put("sieve put --account ann@a.test rules", text);
     assert!(said.contains("It is not active"), "{said}");
-    done("sieve activate ann@a.test rules");
-    let (code, _, said) = put("sieve put ann@a.test rules -", "keep;\nfrobnicate;\n");
+    done("sieve activate --account ann@a.test rules");
+    let (code, _, said) = put("sieve put --account ann@a.test rules -", "keep;\nfrobnicate;\n");
     assert!(code == 1 && said.contains("line 2"), "{said}");
-    assert_eq!(done("sieve get ann@a.test"), text);
-    for owner in ["site", "b.test"] {
+    assert_eq!(done("sieve get --account ann@a.test"), text);
+    for owner in ["--site", "--domain b.test"] {
         assert_eq!(put(&format!("sieve put {owner} before"), text).0, 0);
         assert_eq!(done(&format!("sieve get {owner} before")), text);
     }
@@ -45,12 +45,12 @@ fn sieve_vacation_and_forward_commands_apply_changes_or_explain_refusal() {
     }
 
     for (line, reason) in [
-        ("sieve remove anna@a.test rules", "sieve deactivate"),
-        ("sieve remove anna@a.test rulez", "has no script"),
-        ("sieve activate anna@a.test rulez", "has no script"),
-        ("sieve remove site after", "has no script"),
-        ("sieve list typo.test", "typo.test"),
-        ("sieve put anna@a.test rules", "standard input is empty"),
+        ("sieve remove --account anna@a.test rules", "sieve deactivate"),
+        ("sieve remove --account anna@a.test rulez", "has no script"),
+        ("sieve activate --account anna@a.test rulez", "has no script"),
+        ("sieve remove --site after", "has no script"),
+        ("sieve list --domain typo.test", "typo.test"),
+        ("sieve put --account anna@a.test rules", "standard input is empty"),
         ("account vacation off ann@a.test", "ann@a.test"),
         ("account forward set anna@a.test x@c.test", "remote"),
         ("account forward set anna@a.test bop@a.test", "does not exist"),
@@ -64,9 +64,9 @@ fn sieve_vacation_and_forward_commands_apply_changes_or_explain_refusal() {
         assert!(done(&off).contains(": off."));
         assert!(done(&off).contains("already off"));
     }
-    done("sieve deactivate anna@a.test");
-    done("sieve remove anna@a.test rules");
-    assert_eq!(done("sieve list anna@a.test --json"), "[]\n");
+    done("sieve deactivate --account anna@a.test");
+    done("sieve remove --account anna@a.test rules");
+    assert_eq!(done("sieve list --account anna@a.test --json"), "[]\n");
     assert!(done("domain remove b.test --yes").contains("Sieve scripts were deleted"));
 }
 
@@ -82,7 +82,7 @@ fn broken_includes_and_forwarding_targets_are_reported() {
     done("account add bob@a.test --no-password");
 
     for (owner, main, place) in
-        [("ann@a.test", "main --activate", ":personal"), ("site", "before", ":global")]
+        [("--account ann@a.test", "main --activate", ":personal"), ("--site", "before", ":global")]
     {
         let text = format!("require \"include\"; include {place} \"part\";");
         assert_eq!(run(&format!("sieve put {owner} {main}"), &text).0, 0);
@@ -91,7 +91,7 @@ fn broken_includes_and_forwarding_targets_are_reported() {
         let (code, _, said) = run(&format!("sieve remove {owner} part"), "");
         assert!(code == 0 && said.contains("still includes"), "{said}");
     }
-    let (code, _, said) = run("sieve put site Before", "keep;");
+    let (code, _, said) = run("sieve put --site Before", "keep;");
     assert!(code == 1 && said.contains("lower case"), "{said}");
     let (code, _, said) = run("account vacation set ann@a.test --text=", "");
     assert!(code != 0 && said.contains("--text is empty"), "{said}");

@@ -47,8 +47,8 @@ impl Files {
 
     fn run_from(&self, sender: &str, options: &str) -> (i32, String, String) {
         let line = format!(
-            "--config missing.toml sieve test script.sieve message.eml --from {sender} \
-             --to alice@example.org {options}"
+            "--config missing.toml sieve test script.sieve message.eml --sender {sender} \
+             --account alice@example.org {options}"
         );
         let mut command = mailrook(&Vec::from_iter(line.split_whitespace()));
         outcome(&command.current_dir(self.0.path()).output().expect("the program"))
@@ -108,7 +108,7 @@ fn dry_run_picks_the_same_mailbox_as_delivery() {
         ("fileinto :create \"A/..\"", "--mailbox A/..", "A/.."),
         ("fileinto \"A//B\"", "", "INBOX"),
         ("fileinto :specialuse \"\\\\Junk\" \"Spam\"", "", "Junk"),
-        ("keep", "--mailbox A --original-to alice+a@example.org", "A"),
+        ("keep", "--mailbox A --recipient alice+a@example.org", "A"),
         ("if mailboxexists \"A\" { fileinto \"A\"; } stop", "", "INBOX"),
         ("if mailboxexists \"A\" { fileinto \"A\"; } stop", "--mailbox A", "A"),
     ] {

@@ -127,7 +127,7 @@ fn auto_rebalance_moves_accounts_unless_pinned() {
     let line = "x".repeat(998) + "\r\n";
     deliver(node.port("smtp"), small, &line.repeat(600));
     deliver(node.port("smtp"), large, &line.repeat(800));
-    node.done(&["mailbox", "move", small, "--to", &format!("shard:{crowded}")]);
+    node.done(&["cluster", "move", small, "--to", &format!("shard:{crowded}")]);
 
     node.done(&["cluster", "set", "--replicas", "1", "--heal-after", "1s"]);
     wait_until(TIMEOUT, "the move", || {

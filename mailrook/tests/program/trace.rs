@@ -62,7 +62,7 @@ fn message_trace_login_history_and_audit_log_survive_node_loss() {
     let refused = imap.tagged("a", &format!("LOGIN {user} not-the-password"));
     let accepted = imap.tagged("b", &format!("LOGIN {user} {password}"));
     assert!(refused.contains("a NO") && accepted.contains("b OK"));
-    assert_eq!(dev.admin(&["account", "quota", user, "5000KB"]).0, 0);
+    assert_eq!(dev.admin(&["quota", "set", "--account", user, "5000KB"]).0, 0);
     assert_eq!(dev.admin(&["account", "disable", &nobody]).0, 1);
 
     let path = [

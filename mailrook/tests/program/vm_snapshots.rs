@@ -49,7 +49,7 @@ impl Machines {
                 let list = node.json(&["node", "list", "--json"])?;
                 let all = list.as_array().ok_or("no list")?.iter();
                 let count =
-                    all.filter(|peer| peer["reachable"] == true && peer["copies"] == 3).count();
+                    all.filter(|peer| peer["reachable"] == true && peer["replicas"] == 3).count();
                 (count == members.len()).then_some(()).ok_or(list.to_string())
             })
             .unwrap();

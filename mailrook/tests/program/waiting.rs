@@ -97,7 +97,7 @@ fn node_starting_without_quorum_is_live_but_not_ready() {
     let known = &status["cluster_unreached"];
     assert_eq!(known["nodes"].as_array().unwrap().len(), 2, "{known}");
     assert_eq!(known["nodes"][0]["link"], "refused", "{known}");
-    assert_eq!(known["copies"].as_array().unwrap().len(), 3, "{known}");
+    assert_eq!(known["replicas"].as_array().unwrap().len(), 3, "{known}");
     let text = asked.done(&["status"]);
     assert!(text.contains("waiting for the cluster's directory"), "{text}");
     assert!(text.contains("\nmeta ") && text.contains("n2"), "{text}");

@@ -527,7 +527,7 @@ fn purge(node: &Node) -> io::Result<()> {
     };
     let mut report = Value::Null;
     for _ in 0..ERASURES_MAX {
-        report = node.json_at(0, &["erase-deleted", "--no-wait"])?;
+        report = node.json_at(0, &["cluster", "erase-deleted", "--no-wait"])?;
         let remaining = report["remaining"].as_array();
         if remaining.is_some_and(|gaps| gaps.iter().all(is_retention)) {
             return Ok(());

@@ -154,7 +154,7 @@ fn await_move(cluster: &Cluster) -> io::Result<u64> {
 /// Collects all garbage, which may wait five minutes. Returns the first node's megabytes without and
 /// with its Raft log and search index.
 fn disk_megabytes(cluster: &Cluster) -> io::Result<(f64, f64)> {
-    cluster.member(0).ask(&["erase-deleted"], "")?;
+    cluster.member(0).ask(&["cluster", "erase-deleted"], "")?;
     let data = cluster.member(0).data();
     Ok((megabytes(bytes_of_mail(&data)?), megabytes(allocated_bytes(&data, |_| true)?)))
 }

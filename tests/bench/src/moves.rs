@@ -1,4 +1,4 @@
-//! Moving a mailbox: `mailrook mailbox move` between two shards of a cluster of three nodes, while
+//! Moving a mailbox: `mailrook cluster move` between two shards of a cluster of three nodes, while
 //! a client uses it, compared with `doveadm backup` into a second Dovecot, which has neither
 //! replicas nor clients.
 
@@ -46,7 +46,7 @@ pub struct Moves {
     pub peer_seconds: Vec<f64>,
 }
 
-/// Output of `mailbox move --json` and `mailbox where --json`.
+/// Output of `cluster move --json` and `mailbox where --json`.
 #[derive(Debug, Deserialize)]
 struct Moved {
     messages: u64,
@@ -116,7 +116,7 @@ fn move_ours(folder: &Path, moves: &mut Moves) -> io::Result<f64> {
         let client = scope.spawn(|| use_mailbox(login()?, &stop));
         let cpu_before = node.processes().usage().cpu_ms;
         let begun = Instant::now();
-        let moved = answer::<Moved>(&node, &["mailbox", "move", user, "--to", &to, "--json"]);
+        let moved = answer::<Moved>(&node, &["cluster", "move", user, "--to", &to, "--json"]);
         let took = begun.elapsed().as_secs_f64();
         let cpu = node.processes().usage().cpu_ms - cpu_before;
         stop.store(true, Ordering::SeqCst);

@@ -60,7 +60,8 @@ pub fn measure_garbage_collection(
 /// Has every node rewrite its bodies. A wait for recent deletions would count idle minutes as garbage collection,
 /// so those may remain, and the command may report them by its exit status.
 fn erase(cluster: &Cluster) -> io::Result<()> {
-    let output = (cluster.member(0)).output(&["erase-deleted", "--no-wait", "--json"], "")?;
+    let output =
+        (cluster.member(0)).output(&["cluster", "erase-deleted", "--no-wait", "--json"], "")?;
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     if report["erased_on"].as_array().map(Vec::len) == Some(cluster.numbers().len()) {
         return Ok(());

@@ -316,7 +316,7 @@ impl System {
         fs::write(&file, script)?;
         let path = file.path().to_string_lossy();
         for account in &self.accounts {
-            let put = ["sieve", "put", &account.user, "rules", &path, "--activate"];
+            let put = ["sieve", "put", "--account", &account.user, "rules", &path, "--activate"];
             let output = node.command(&put)?;
             if !output.status.success() {
                 return Err(io::Error::other(format!("{put:?}: {output:?}")));

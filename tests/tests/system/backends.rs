@@ -84,7 +84,7 @@ fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
     );
     ok(&node, &format!("backend set old --ca-file {}", old.ca_file().display()));
     set_master(&node);
-    ok(&node, &format!("backend check old --user {user}"));
+    ok(&node, &format!("backend check old --account {user}"));
     ok(&node, "domain add old.test");
     ok(&node, "backend assign old old.test");
 
@@ -108,7 +108,7 @@ fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
 
     let sessions = ok(&node, "session list");
     assert!(sessions.contains("proxied to old"), "{sessions}");
-    ok(&node, &format!("session kill --user {user}"));
+    ok(&node, &format!("session kill --account {user}"));
     imap.conn.read_to_end().unwrap();
 
     let port = old.proxy_protocol_ports().imap;

@@ -219,7 +219,7 @@ fn mbox_import_maps_files_and_gmail_labels_to_folders_and_skips_bad_files() {
     let source = format!("mbox:{SAMPLES}/dovecot.mbox");
     let report = succeed(&node, &["import", &account.user, "--from", &source]);
     assert!(report["warnings"].to_string().contains("new UIDs"), "{report}");
-    succeed(&node, &["import", &account.user, "--from", &source, "--into", "Work"]);
+    succeed(&node, &["import", &account.user, "--from", &source, "--into-mailbox", "Work"]);
 
     let mut imap = login(&node, account);
     let found = folders(&mut imap);
@@ -321,7 +321,7 @@ fn import_trains_the_spam_filter_once_unless_told_not_to() {
         let report = succeed(&node, &[&import[..], option.as_slice()].concat());
         assert_eq!(report["trained"].as_u64(), trained, "{report}");
         let stats = succeed(&node, &["bayes", "stats"]);
-        assert_eq!(json!([stats["junk"], stats["good"]]), json!([known, known]));
+        assert_eq!(json!([stats["spam"], stats["ham"]]), json!([known, known]));
     }
 }
 

@@ -163,7 +163,7 @@ fn mailbox_move_between_shards_keeps_sessions_uids_and_mail() {
         for _ in 0..MOVES {
             let from = shard_of(&node, user);
             let to = from % 8 + 1;
-            let moved = json(&node, &["mailbox", "move", user, "--to", &format!("shard:{to}")]);
+            let moved = json(&node, &["cluster", "move", user, "--to", &format!("shard:{to}")]);
             assert_eq!(moved["user"], user, "{moved}");
             assert_eq!((moved["from"].as_u64(), moved["to"].as_u64()), (Some(from), Some(to)));
             assert!(moved["messages"].as_u64().unwrap() >= MESSAGES as u64, "{moved}");
@@ -208,7 +208,7 @@ fn idle_and_notify_report_mail_after_a_move() {
     notified.ok(events).unwrap();
     for number in 1..=2_u32 {
         let to = shard_of(&node, &account.user) % 8 + 1;
-        said(&node, &["mailbox", "move", &account.user, "--to", &format!("shard:{to}")]);
+        said(&node, &["cluster", "move", &account.user, "--to", &format!("shard:{to}")]);
         imap(&node, &account).append("INBOX", "", mail(7).as_bytes()).unwrap();
         for session in [&mut idle, &mut notified] {
             let told = loop {
@@ -234,33 +234,33 @@ fn moves_are_planned_paused_shown_and_cancelled() {
     let to = shard_of(&node, one) % 8 + 1;
     let target = format!("shard:{to}");
     // A plan alone changes nothing.
-    let plan = json(&node, &["mailbox", "move", one, "--to", &target, "--dry-run"]);
+    let plan = json(&node, &["cluster", "move", one, "--to", &target, "--dry-run"]);
     assert_eq!(plan[0]["outcome"], "would-move", "{plan}");
     assert_ne!(shard_of(&node, one), to);
     // With all moves paused, a requested one waits, and can be cancelled.
-    said(&node, &["mailbox", "move", "pause"]);
-    let asked = json(&node, &["mailbox", "move", one, "--to", &target, "--no-wait"]);
+    said(&node, &["cluster", "move", "pause"]);
+    let asked = json(&node, &["cluster", "move", one, "--to", &target, "--no-wait"]);
     let id = asked[0]["id"].as_u64().unwrap().to_string();
     thread::sleep(Duration::from_millis(2_500));
-    let list = json(&node, &["mailbox", "move", "list"]);
+    let list = json(&node, &["cluster", "move", "list"]);
     assert_eq!(list["paused"], true);
     assert_eq!(list["moves"][0]["user"], one.as_str(), "{list}");
     assert_eq!(list["moves"][0]["settled"], false, "{list}");
-    let shown = said(&node, &["mailbox", "move", "show", &id]);
+    let shown = said(&node, &["cluster", "move", "show", &id]);
     assert!(shown.contains(&format!("Move {id} of {one}")), "{shown}");
-    said(&node, &["mailbox", "move", "cancel", &id]);
-    said(&node, &["mailbox", "move", "resume"]);
-    let state = || json(&node, &["mailbox", "move", "show", &id])["state"].clone();
+    said(&node, &["cluster", "move", "cancel", &id]);
+    said(&node, &["cluster", "move", "resume"]);
+    let state = || json(&node, &["cluster", "move", "show", &id])["state"].clone();
     wait_until(Duration::from_secs(90), "the move to end", || state() == "failed").unwrap();
     assert_ne!(shard_of(&node, one), to);
-    let pins = || json(&node, &["mailbox", "move", "pins"]);
+    let pins = || json(&node, &["cluster", "move", "pins"]);
     assert_eq!(pins(), serde_json::json!([]));
     // A script that is larger than a log entry moves with its account.
     let script = "# a comment that fills the script\r\n".repeat(25_000);
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), &script).unwrap();
     let path = file.path().to_str().unwrap();
-    said(&node, &["sieve", "put", one, "large", path, "--activate"]);
+    said(&node, &["sieve", "put", "--account", one, "large", path, "--activate"]);
     // So does the record of who has had a vacation reply.
     said(&node, &["account", "vacation", "set", one, "--text", "Soon."]);
     let replies_after = |subject: &str| {
@@ -276,31 +276,31 @@ fn moves_are_planned_paused_shown_and_cancelled() {
         imap(&node, sender).ok("EXAMINE INBOX").unwrap().exists()
     };
     assert_eq!(replies_after("first"), Some(1));
-    said(&node, &["mailbox", "move", one, "--to", &target]);
+    said(&node, &["cluster", "move", one, "--to", &target]);
     assert_eq!(shard_of(&node, one), to);
-    assert!(said(&node, &["sieve", "get", one]) == script);
+    assert!(said(&node, &["sieve", "get", "--account", one]) == script);
     assert_eq!(replies_after("second"), Some(1));
     assert_eq!(pins(), serde_json::json!([one]));
-    said(&node, &["mailbox", "move", "unpin", one]);
+    said(&node, &["cluster", "move", "unpin", one]);
     assert_eq!(pins(), serde_json::json!([]));
     // Moves from a file, to a node; an account that is there already stays.
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), format!("# two of them\n{one}\n{two}\n")).unwrap();
     let path = file.path().to_str().unwrap();
     let moved =
-        json(&node, &["mailbox", "move", "--file", path, "--to", "node2", "--rate", "50MB"]);
+        json(&node, &["cluster", "move", "--file", path, "--to", "node2", "--rate", "50MB"]);
     assert_eq!(moved.as_array().unwrap().len(), 2, "{moved}");
     for user in [one, two] {
         let found = json(&node, &["mailbox", "where", user]);
         assert_eq!(found["leader"], "node2", "{found}");
     }
-    assert_eq!(json(&node, &["mailbox", "move", "list"])["rate_bytes_per_second"], 50_000_000);
-    said(&node, &["mailbox", "move", "rate", "none"]);
+    assert_eq!(json(&node, &["cluster", "move", "list"])["rate_bytes_per_second"], 50_000_000);
+    said(&node, &["cluster", "move", "rate", "none"]);
     // Three empty accounts are balanced, unless all are at one place.
-    let balance = json(&node, &["rebalance", "--plan"]);
+    let balance = json(&node, &["cluster", "rebalance", "--dry-run"]);
     assert_eq!(balance["shards"].as_array().unwrap().len(), 8, "{balance}");
-    said(&node, &["rebalance"]);
-    let even = json(&node, &["rebalance", "--plan"]);
+    said(&node, &["cluster", "rebalance"]);
+    let even = json(&node, &["cluster", "rebalance", "--dry-run"]);
     assert_eq!(even["moves"].as_array().unwrap().len(), 0, "{even}");
 }
 
@@ -313,22 +313,22 @@ fn invalid_move_requests_are_refused_with_a_reason() {
     fs::write(file.path(), "nobody\n").unwrap();
     let path = file.path().to_str().unwrap();
     for (arguments, words) in [
-        (&["mailbox", "move", &user, "--to", "shard:99"][..], "shard 99 does not exist"),
-        (&["mailbox", "move", &user, "--to", "nowhere"], "there is no node \"nowhere\""),
-        (&["mailbox", "move", "x@example.test", "--to", "shard:1"], "x@example.test"),
+        (&["cluster", "move", &user, "--to", "shard:99"][..], "shard 99 does not exist"),
+        (&["cluster", "move", &user, "--to", "nowhere"], "there is no node \"nowhere\""),
+        (&["cluster", "move", "x@example.test", "--to", "shard:1"], "x@example.test"),
         (
-            &["mailbox", "move", "--file", path, "--to", "shard:1"],
+            &["cluster", "move", "--file", path, "--to", "shard:1"],
             "line 1: \"nobody\" is not a valid address",
         ),
-        (&["mailbox", "move", "--file", "/nowhere", "--to", "shard:1"], "/nowhere"),
-        (&["mailbox", "move", "show", "7777"], "there is no move 7777"),
-        (&["mailbox", "move", "cancel", "7777"], "there is no move 7777"),
+        (&["cluster", "move", "--file", "/nowhere", "--to", "shard:1"], "/nowhere"),
+        (&["cluster", "move", "show", "7777"], "there is no move 7777"),
+        (&["cluster", "move", "cancel", "7777"], "there is no move 7777"),
     ] {
         let text = refused(&node, arguments);
         assert!(text.contains(words), "{arguments:?}: {text}");
     }
     // A single node reports what a move would need.
     let alone = Node::start(1).unwrap();
-    let text = refused(&alone, &["mailbox", "move", &user, "--to", "shard:1"]);
+    let text = refused(&alone, &["cluster", "move", &user, "--to", "shard:1"]);
     assert!(text.contains("this is a standalone server"), "{text}");
 }

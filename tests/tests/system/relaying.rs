@@ -104,7 +104,7 @@ fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment()
     let is_deferred = || run(&node, "queue list").contains("no connection");
     smtp.send_stuffed(ANN, &[BOB], &message(ANN, "bounced")).unwrap();
     wait_until(LONG, "a deferral", is_deferred).unwrap();
-    run(&node, &format!("queue delete --from {ANN} --bounce --yes"));
+    run(&node, &format!("queue delete --sender {ANN} --bounce --yes"));
     smtp.send_stuffed(far, &[BOB], &message(far, "queued")).unwrap();
     run(&node, &format!("backend unassign {BOB} --force"));
     old.restart().unwrap();

@@ -141,7 +141,7 @@ fn node_kills_neither_lose_nor_repeat_fileinto_redirect_or_vacation() {
     let far = outside.remote("far.example").unwrap().go_away().unwrap();
     let [user, colleague] = [0, 1].map(|at| cluster.accounts()[at].user.clone());
     let (target, admin) = ("target@far.example", cluster.member(0));
-    let put = ["sieve", "put", &user, "rules", "--activate"];
+    let put = ["sieve", "put", "--account", &user, "rules", "--activate"];
     admin.ask(&put, RULES).unwrap();
     let forward = ["account", "forward", "set", &user, target, &colleague];
     admin.ask(&forward, "").unwrap();
@@ -246,7 +246,7 @@ fn mutual_vacation_replies_and_forwards_do_not_loop() {
     let edit = r#"require "editheader"; deleteheader "Subject"; addheader "Subject" "large";"#;
     std::fs::write(file.path(), edit).unwrap();
     let path = file.path().to_str().unwrap();
-    admin(&["sieve", "put", b, "edit", path, "--activate"]);
+    admin(&["sieve", "put", "--account", b, "edit", path, "--activate"]);
     // These lines do not compress to less than 32 KiB.
     let line = |n: u64| format!("{:016x}\r\n", n.pow(3).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let body: String = (0..20_000).map(line).collect();

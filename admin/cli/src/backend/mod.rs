@@ -67,7 +67,7 @@ pub enum Command {
         /// Name of the back end
         name: String,
         /// Also log in as this user with the master or OAuth credentials
-        #[arg(long = "account", alias = "user", value_name = "ADDRESS", value_parser = Address::parse)]
+        #[arg(long = "account", value_name = "ADDRESS", value_parser = Address::parse)]
         user: Option<Address>,
     },
     /// Route logins and mail to a back end, for an account or for a domain's unknown users

@@ -39,10 +39,10 @@ pub struct SearchArguments {
     #[arg(long, value_name = "NAME")]
     mailbox: Option<String>,
     /// Exact address or @domain in the From field, or other text that the field contains
-    #[arg(long = "sender", alias = "from", value_name = "TEXT")]
+    #[arg(long = "sender", value_name = "TEXT")]
     from: Option<String>,
     /// Like --sender, for the To, Cc and Bcc fields
-    #[arg(long = "recipient", alias = "to", value_name = "TEXT")]
+    #[arg(long = "recipient", value_name = "TEXT")]
     to: Option<String>,
     /// Text in the subject
     #[arg(long, value_name = "TEXT")]
@@ -60,7 +60,7 @@ pub struct SearchArguments {
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     since: Option<Timestamp>,
     /// Match messages that arrived before this time
-    #[arg(long = "until", alias = "before", value_name = "TIME", value_parser = parse_before)]
+    #[arg(long = "until", value_name = "TIME", value_parser = parse_before)]
     before: Option<Timestamp>,
 }
 

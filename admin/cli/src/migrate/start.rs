@@ -46,9 +46,6 @@ pub struct Arguments {
     /// Do not wait for the initial copy to finish
     #[arg(long)]
     no_wait: bool,
-    /// Has no effect; accepted for older scripts
-    #[arg(long)]
-    force: bool,
 }
 
 /// Rate limit in bytes per second; `None` for unlimited.
@@ -113,8 +110,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
             false => MIGRATION_BATCH_MAX,
         };
         for accounts in accounts.chunks(batch) {
-            let request =
-                AdminRequest::migration_start(accounts.to_vec(), dry_run, arguments.force);
+            let request = AdminRequest::migration_start(accounts.to_vec(), dry_run, false);
             report.add(client.send(request).await?);
         }
         wait::complete(&mut report, &client, arguments.no_wait, context).await?;

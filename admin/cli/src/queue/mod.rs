@@ -142,13 +142,13 @@ pub enum Command {
 #[derive(Debug, Default, Args)]
 pub struct FilterArguments {
     /// Filter by recipient domain or address
-    #[arg(long = "recipient", alias = "to", value_parser = QueueAddressFilter::parse_recipient, value_name = "DOMAIN|ADDRESS")]
+    #[arg(long = "recipient", value_parser = QueueAddressFilter::parse_recipient, value_name = "DOMAIN|ADDRESS")]
     to: Option<QueueAddressFilter>,
     /// Filter by envelope sender domain or address; '<>' selects bounces
-    #[arg(long = "sender", alias = "from", value_parser = QueueAddressFilter::parse, value_name = "DOMAIN|ADDRESS")]
+    #[arg(long = "sender", value_parser = QueueAddressFilter::parse, value_name = "DOMAIN|ADDRESS")]
     from: Option<QueueAddressFilter>,
     /// Filter by the account that submitted the mail, regardless of the sender address
-    #[arg(long = "account", alias = "user", value_parser = parse_address, value_name = "ADDRESS")]
+    #[arg(long = "account", value_parser = parse_address, value_name = "ADDRESS")]
     user: Option<Address>,
     /// Filter by delivery state
     #[arg(long, value_enum)]

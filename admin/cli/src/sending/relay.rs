@@ -39,7 +39,7 @@ pub enum Command {
         #[arg(long, value_enum)]
         tls: Option<RelayTlsPolicy>,
         /// User name for SMTP AUTH; the password is prompted for
-        #[arg(long = "login", alias = "user", value_name = "NAME")]
+        #[arg(long = "login", value_name = "NAME")]
         user: Option<String>,
         /// Read the password from the first line of standard input
         #[arg(long, requires = "user")]

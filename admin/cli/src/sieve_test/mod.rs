@@ -37,13 +37,13 @@ pub struct Arguments {
     /// Message file, or - for standard input
     message: PathBuf,
     /// Envelope sender; <> for a bounce
-    #[arg(long = "sender", alias = "from", value_name = "ADDRESS", value_parser = parse_sender)]
+    #[arg(long = "sender", value_name = "ADDRESS", value_parser = parse_sender)]
     from: ReversePath,
     /// Address of the account that owns the script
-    #[arg(long = "account", alias = "to", value_name = "ADDRESS", value_parser = parse_address)]
+    #[arg(long = "account", value_name = "ADDRESS", value_parser = parse_address)]
     to: Address,
     /// Envelope recipient, if it was an alias or a subaddress
-    #[arg(long = "recipient", alias = "original-to", value_name = "ADDRESS", value_parser = parse_address)]
+    #[arg(long = "recipient", value_name = "ADDRESS", value_parser = parse_address)]
     original_to: Option<Address>,
     /// Recipient delimiters, as shown by `mailrook domain delimiter`
     #[arg(long, value_name = "CHARACTERS", default_value = "+", value_parser = RecipientDelimiters::parse)]

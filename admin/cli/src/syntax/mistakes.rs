@@ -37,7 +37,11 @@ const MISTAKES: &[(&[&str], &[&str], &str)] = &[
         "to retry some of the mail, use 'mailrook queue retry --recipient DOMAIN' or 'mailrook queue retry ID'",
     ),
     (&["quota"], &["list", "ls"], "did you mean 'mailrook quota show'?"),
-    (&["quota set", "share list"], &[ANY_ADDRESS], "use '--account ADDRESS'"),
+    (
+        &["quota set", "share list", "bayes stats", "bayes forget", "sending limits", "sieve list"],
+        &[ANY_ADDRESS],
+        "use '--account ADDRESS'",
+    ),
     (&["quota show"], &[ANY_OPERAND], "use '--account ADDRESS', '--domain DOMAIN' or '--site'"),
     (
         &["sieve activate", "sieve deactivate"],

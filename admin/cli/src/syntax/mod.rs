@@ -1,12 +1,11 @@
-//! Parsing and documentation of the whole command tree: former spellings, suggestions, the
-//! top-level help and the command reference.
+//! Parsing and documentation of the whole command tree: suggestions, the top-level help and the
+//! command reference.
 //!
 //! The tree uses one spelling for each concept. An account is `--account`, the parties of a message
 //! are `--sender` and `--recipient`, a time range is `--since` and `--until`, and a scope is
 //! `--account`, `--domain` or `--site`. `--from` and `--to` name only places, such as a repository.
 
 mod familiar;
-mod former;
 mod mistakes;
 mod reference;
 mod suggest;
@@ -17,18 +16,16 @@ use std::ffi::OsString;
 use clap::{ArgMatches, Command};
 
 pub use familiar::with_familiar_names;
-pub use former::{former_commands, translate};
 pub use reference::reference;
 pub use topics::{commands_by_topic, help_template};
 
-/// Parses a command line, which begins with the program's name and may use former spellings.
+/// Parses a command line, which begins with the program's name.
 ///
 /// # Errors
 /// Returns the parser's error, with suggestions for an unknown command or option.
-pub fn parse(root: &mut Command, line: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
-    let line = translate(root, line);
-    let matches = root.try_get_matches_from_mut(&line);
-    matches.map_err(|error| suggest::add_tips(error, root, &line))
+pub fn parse(root: &mut Command, line: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let matches = root.try_get_matches_from_mut(line);
+    matches.map_err(|error| suggest::add_tips(error, root, line))
 }
 
 /// Lists the visible commands below `root` with their paths, parents first.
@@ -48,20 +45,17 @@ pub fn visible_commands(root: &Command) -> Vec<(Vec<&str>, &Command)> {
     all
 }
 
-/// Finds an option of `command` by its name or alias.
+/// Finds an option of `command` by its name.
 fn find_option<'c>(command: &'c Command, name: &str) -> Option<&'c clap::Arg> {
-    command.get_arguments().find(|option| {
-        let aliases = option.get_all_aliases().unwrap_or_default();
-        option.get_long() == Some(name) || aliases.contains(&name)
-    })
+    command.get_arguments().find(|option| option.get_long() == Some(name))
 }
 
-/// Returns the words that may name a command, with their positions in `line`. Global options are
-/// skipped; any other option ends the search.
-fn leading_words<'l>(root: &Command, line: &'l [OsString]) -> Vec<(usize, &'l str)> {
+/// Returns the words that may name a command. Global options are skipped; any other option ends the
+/// search.
+fn leading_words<'l>(root: &Command, line: &'l [OsString]) -> Vec<&'l str> {
     let mut words = Vec::new();
-    let mut rest = line.iter().enumerate().skip(1);
-    while let Some((position, word)) = rest.next() {
+    let mut rest = line.iter().skip(1);
+    while let Some(word) = rest.next() {
         let text = word.to_string_lossy();
         if let Some(option) = text.strip_prefix("--") {
             let name = option.split('=').next().unwrap_or(option);
@@ -72,7 +66,7 @@ fn leading_words<'l>(root: &Command, line: &'l [OsString]) -> Vec<(usize, &'l st
                 rest.next();
             }
         } else if let Some(word) = word.to_str().filter(|word| !word.starts_with('-')) {
-            words.push((position, word));
+            words.push(word);
         } else {
             break;
         }

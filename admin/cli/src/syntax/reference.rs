@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-use super::{commands_by_topic, former_commands, visible_commands};
+use super::{commands_by_topic, visible_commands};
 
 const INTRODUCTION: &str = "\
 # Command reference
@@ -35,7 +35,7 @@ pub fn reference(root: Command) -> String {
             }
         }
     }
-    text + &former_spellings(&all)
+    text
 }
 
 fn section(path: &[&str], command: &Command) -> String {
@@ -85,29 +85,6 @@ fn argument_row(argument: &Arg) -> String {
     let cells = [format!("`{argument}`"), escaped(&help)];
     let [name, help] = cells.map(|cell| cell.replace('|', "\\|"));
     format!("| {name} | {help} |\n")
-}
-
-fn former_spellings(all: &[(Vec<&str>, &Command)]) -> String {
-    let mut text = "\n## Former spellings\n\nThe spellings of earlier releases still work.\n\n\
-         | Former | Current |\n|---|---|\n"
-        .to_owned();
-    for (old, new) in former_commands() {
-        text += &match old == new {
-            true => {
-                format!("| `{old}` with the scope as an argument | `{new}` with a scope option |\n")
-            }
-            false => format!("| `{old}` | `{new}` |\n"),
-        };
-    }
-    for (path, command) in all {
-        for option in command.get_arguments() {
-            let (path, name) = (path.join(" "), option.get_long().unwrap_or_default());
-            for alias in option.get_all_aliases().unwrap_or_default() {
-                text += &format!("| `{path} --{alias}` | `--{name}` |\n");
-            }
-        }
-    }
-    text
 }
 
 /// Escapes the characters that Markdown would interpret, except in code spans.

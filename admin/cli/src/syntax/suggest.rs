@@ -84,8 +84,7 @@ const ACCOUNT_OPTIONS: &[&str] = &["account", "user", "username", "u", "address"
 
 /// Adds suggestions to the error for an unknown command or option.
 pub(super) fn add_tips(mut error: clap::Error, root: &Command, line: &[OsString]) -> clap::Error {
-    let words = leading_words(root, line).into_iter();
-    let words: Vec<&str> = words.map(|(_, word)| word).collect();
+    let words = leading_words(root, line);
     let (path, command) = descend(root, &words);
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
@@ -114,7 +113,6 @@ pub(super) fn add_tips(mut error: clap::Error, root: &Command, line: &[OsString]
         (Some(tip), _) => vec![tip.to_owned()],
         (None, ErrorKind::InvalidSubcommand) => command_tips(root, &path, rest),
         (None, ErrorKind::UnknownArgument) if unknown.starts_with('-') => {
-            // clap may suggest a former name.
             let typo_of = find_option(command, typo_of).filter(|_| is_typo);
             let option = similar_option(command, name).or(typo_of.and_then(clap::Arg::get_long));
             match operand_tip(&path, command, name).filter(|_| option != Some("account")) {

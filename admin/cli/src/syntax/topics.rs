@@ -39,7 +39,7 @@ const TOPICS: &[(&str, &[Row])] = &[
             ("serve, reload, stop", "Run the server; reload its settings; stop it"),
             ("status, recover", "Show server status; recover from a disaster"),
             ("config, certificate", "Show and change settings; renew ACME certificates"),
-            ("cluster, node", "Settings, account moves, virtual IPs; membership"),
+            ("cluster, node, vip", "Settings, moves; membership; virtual IP health check"),
             ("admin, audit", "Administrators and API tokens; the audit log"),
             ("dev, man, completion", "Run a throwaway server; man pages; shell completion"),
         ],

@@ -1,4 +1,4 @@
-//! `mailrook cluster vip check`: tests whether this node may hold a virtual IP. keepalived and similar
+//! `mailrook vip check`: tests whether this node may hold a virtual IP. keepalived and similar
 //! tools run it every second.
 
 use std::time::Duration;

@@ -44,9 +44,17 @@ pub enum Command {
          service. Multiple addresses are spread evenly over the nodes, even after a node fails."
     )]
     Config(ConfigArguments),
+    /// Commands that `mailrook vip` has too.
+    #[command(flatten)]
+    Health(HealthCommand),
+}
+
+/// Subcommands of `mailrook vip`, which the generated files run.
+#[derive(Debug, Subcommand)]
+pub enum HealthCommand {
     /// Health check: exit with status 0 if this node may hold a virtual IP
     #[command(
-        after_help = "Examples:\n  mailrook cluster vip check\n  mailrook cluster vip check --ready\n\nExit status: 0 yes, 1 \
+        after_help = "Examples:\n  mailrook vip check\n  mailrook cluster vip check --ready\n\nExit status: 0 yes, 1 \
          no (the server is stopping, or is cut off from the other nodes), 3 the server does not \
          respond."
     )]
@@ -92,7 +100,7 @@ pub struct ConfigArguments {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_return_after)]
     return_after: TimeSpan,
     /// File or directory to write to instead of standard output
-    #[arg(long = "out", alias = "output", value_name = "PATH")]
+    #[arg(long = "out", value_name = "PATH")]
     output: Option<PathBuf>,
 }
 
@@ -109,7 +117,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     context.require_local()?;
     match command {
         Command::Config(arguments) => write_config(&arguments, context),
-        Command::Check { ready } => check::run(ready, context),
+        Command::Health(HealthCommand::Check { ready }) => check::run(ready, context),
     }
 }
 

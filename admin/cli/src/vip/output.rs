@@ -8,7 +8,10 @@ use super::plan::AddressPlan;
 use crate::{CliError, Context};
 
 /// Marker in each generated file, which allows a later run to overwrite it.
-const MARK: &str = "Written by `mailrook vip config`";
+const MARK: &str = "Written by `mailrook cluster vip config`";
+
+/// Marker in the files that releases up to 0.5.0 generated.
+const OLD_MARK: &str = "Written by `mailrook vip config`";
 
 /// A generated file.
 #[derive(Debug, Serialize)]
@@ -80,7 +83,8 @@ pub fn write(output: &OutputFiles, to: Option<&Path>, context: &Context) -> Resu
 
 fn save(file: &OutputFile, path: &Path) -> Result<(), String> {
     let failed = |error| format!("cannot write {}: {error}", path.display());
-    if fs::read(path).is_ok_and(|old| !String::from_utf8_lossy(&old).contains(MARK)) {
+    let is_generated = |text: &str| text.contains(MARK) || text.contains(OLD_MARK);
+    if fs::read(path).is_ok_and(|old| !is_generated(&String::from_utf8_lossy(&old))) {
         return Err(format!(
             "{} already exists, and was not written by this command; move it away, or print to \
              standard output and merge by hand",
@@ -131,6 +135,8 @@ mod tests {
         save(&file("two"), &path).unwrap();
         assert!(fs::read_to_string(&path).unwrap().ends_with("two"));
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o755);
+        fs::write(&path, "# Written by `mailrook vip config` for node1.").unwrap();
+        save(&file("two"), &path).unwrap();
         fs::write(&path, "of somebody else").unwrap();
         assert!(save(&file("three"), &path).unwrap_err().contains("already exists"));
         assert_eq!(fs::read_to_string(&path).unwrap(), "of somebody else");

@@ -28,7 +28,7 @@ pub struct AccountArguments {
     #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
     into: Option<Address>,
     /// Restore a copy of the mailboxes under this folder, separate from existing mail
-    #[arg(long = "into-mailbox", alias = "into-folder", value_name = "MAILBOX", value_parser = parse_new_mailbox)]
+    #[arg(long = "into-mailbox", value_name = "MAILBOX", value_parser = parse_new_mailbox)]
     into_folder: Option<MailboxName>,
     /// Show what is missing without restoring it
     #[arg(long)]

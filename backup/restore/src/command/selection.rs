@@ -11,7 +11,7 @@ use crate::{repository::RepositorySource, selection::Selection};
 #[derive(Debug, Args)]
 pub struct SelectionArguments {
     /// Select only this mailbox and its children
-    #[arg(long = "mailbox", alias = "folder", value_name = "MAILBOX")]
+    #[arg(long = "mailbox", value_name = "MAILBOX")]
     folder: Option<String>,
     /// Select only messages with these words in the subject or an address
     #[arg(long, value_name = "WORDS")]

@@ -89,7 +89,7 @@ impl Site {
                 && groups.iter().all(is_whole)
                 && list("nodes")
                     .iter()
-                    .all(|node| node["copies"] != 0 || node["state"] == "removed");
+                    .all(|node| node["replicas"] != 0 || node["state"] == "removed");
             is_settled.then_some(groups).ok_or(cluster.to_string())
         })
         .unwrap()

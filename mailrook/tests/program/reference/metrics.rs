@@ -116,7 +116,6 @@ fn metric_tables(scrape: &str) -> Result<String, String> {
         }
     }
     let mut families: Vec<&str> = scrape.split("# HELP mailrook_").skip(1).collect();
-    families.retain(|family| !family.contains(" Former name of "));
     families.sort_unstable();
     let mut text = String::new();
     for (heading, prefixes) in SECTIONS {

@@ -88,10 +88,10 @@ fn mailrook(round: u64) -> io::Result<Figure> {
         ..ClusterOptions::default()
     })?;
     let node = cluster.member(0);
-    let keys = node.ask(&["dkim", "list", DOMAIN], "")?;
+    let keys = node.ask(&["domain", "dkim", "list", DOMAIN], "")?;
     for key in keys.as_array().into_iter().flatten() {
         let selector = key["selector"].as_str().unwrap_or_default();
-        node.ask(&["dkim", "retire", DOMAIN, selector], "")?;
+        node.ask(&["domain", "dkim", "retire", DOMAIN, selector], "")?;
     }
     let processes = ProcessTree::new(node.pid().into_iter().collect());
     let port = cluster.ports().submission;

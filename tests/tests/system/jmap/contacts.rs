@@ -42,7 +42,7 @@ pub fn cards_are_the_same_at_every_node_and_move_with_the_account(nodes: &Nodes)
     let user = &nodes.account(ACCOUNT).user;
     let from = nodes.ask(0, &["mailbox", "where", user])["shard"].as_u64();
     let to = format!("shard:{}", from.unwrap() % 2 + 1);
-    let moved = nodes.ask(0, &["mailbox", "move", user, "--to", &to]);
+    let moved = nodes.ask(0, &["cluster", "move", user, "--to", &to]);
     assert_eq!(moved["from"].as_u64(), from, "{moved}");
 
     let id = created["u7"]["id"].as_str().unwrap();
@@ -81,7 +81,7 @@ fn restore_adds_missing_contact_cards_and_overwrites_none() {
     let restore = ["restore", "account", user, "--from", &to, "--key", &key];
     for (options, note, cards) in [
         (&["--dry-run"][..], "Missing: 2 contacts.", 498),
-        (&["--folder", "INBOX"], "whole account: 2 contacts.", 498),
+        (&["--mailbox", "INBOX"], "whole account: 2 contacts.", 498),
         (&[], "Restored: 2 contacts.", 500),
         (&[], "left unchanged: 1 contact.", 500),
     ] {

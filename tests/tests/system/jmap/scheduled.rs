@@ -73,7 +73,7 @@ fn scheduled_mail_is_sent_or_reported_after_imap_changes_a_move_and_a_restore() 
     imap.ok("UID EXPUNGE 2").unwrap();
     let from = nodes.ask(0, &["mailbox", "where", user])["shard"].as_u64();
     let shard = format!("shard:{}", from.unwrap() % 2 + 1);
-    nodes.run(&["mailbox", "move", user, "--to", &shard]);
+    nodes.run(&["cluster", "move", user, "--to", &shard]);
 
     let [mut sender, mut recipient] = [0, 1].map(login);
     assert_eq!(count(&mut recipient, "INBOX", "ALL"), 0, "sent too early");

@@ -178,7 +178,7 @@ fn every_protocol_checks_the_password(site: &Site) {
 
 fn disabling_ends_connections_and_app_passwords(site: &Site, slapd: &Slapd) {
     let bob = "bob@example.test";
-    let added = site.json(0, &format!("account app-password add {bob} --name phone"));
+    let added = site.json(0, &format!("account password add {bob} phone --app"));
     let passwords = ["bob-secret", added["app_password"].as_str().unwrap()];
     let sessions = passwords.map(|password| site.imap(0, bob, password).unwrap());
     let mut bystander = site.imap(0, ALICE, "alice-secret").unwrap();

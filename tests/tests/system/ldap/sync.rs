@@ -115,7 +115,7 @@ fn nested_group_is_a_list_and_an_acl_subject(site: &Site, slapd: &Slapd) {
         let examine = format!("EXAMINE \"Other Users/{LOCAL}/INBOX\"");
         imap.command(&examine).unwrap().is_ok()
     };
-    site.run(&format!("mailbox share {LOCAL} INBOX staff@example.test read"));
+    site.run(&format!("share add {LOCAL} staff@example.test read --mailbox INBOX"));
     site.deliver(0, "staff@example.test", "first").unwrap();
     let explained = site.json(0, "account sync --explain staff@example.test");
     assert!(explained.to_string().contains("is a group"), "{explained}");

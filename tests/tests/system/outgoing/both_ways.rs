@@ -16,7 +16,7 @@ fn mail_to_and_from_postfix_uses_tls_and_passes_dkim() {
     let mut shared = Shared::get();
     let world = shared.world();
     let asked = world.cluster.anyone().unwrap();
-    asked.ask(&["dkim", "create", DOMAIN], "").unwrap();
+    asked.ask(&["domain", "dkim", "create", DOMAIN], "").unwrap();
     let records = world.records_to_publish().unwrap();
     assert!(records.contains("_domainkey"), "{records}");
     world.outside.dns.add(&records).unwrap();

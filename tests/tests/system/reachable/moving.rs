@@ -86,9 +86,9 @@ pub fn configure(cluster: &Cluster, node: usize, program: &str) -> io::Result<Pa
     fs::create_dir(&to)?;
     let config = home.join("mailrook.toml");
     let addresses = ADDRESSES.map(|address| address.to_string());
-    let mut words = vec![PROGRAM, "--config", text(&config), "vip", "config", program];
+    let mut words = vec![PROGRAM, "--config", text(&config), "cluster", "vip", "config", program];
     words.extend(addresses.iter().map(String::as_str));
-    words.extend(["--return-after", "2s", "--output", text(&to)]);
+    words.extend(["--return-after", "2s", "--out", text(&to)]);
     println!("{}", space.run(&words)?.trim());
     Ok(to)
 }

@@ -8,7 +8,7 @@ fn shared_mailbox_is_accessible_to_another_user_until_deleteacl() {
     let node = owner.server.node();
     let node = node.expect("[skip: the peer has no ACL plugin]");
     owner.fill(2).unwrap();
-    let share = ["mailbox", "share", &owner.account.user, "INBOX"];
+    let share = ["share", "add", "--mailbox", "INBOX", &owner.account.user];
     let share = [&share[..], &[&member.account.user, "write"]].concat();
     let shared = node.command(&share).unwrap();
     assert!(shared.status.success(), "{shared:?}");

@@ -34,7 +34,7 @@ export async function consoleTasks(t: TestContext, fixture: ConsoleFixture): Pro
     Object.keys(RECIPES),
     sections.map(([heading]) => heading),
   );
-  assert.throws(() => expectParsed("mailrook account quota alice@example.org plenty"));
+  assert.throws(() => expectParsed("mailrook quota set --account alice@example.org plenty"));
 
   const site = new Site(fixture);
   await site.open("domains");

@@ -90,7 +90,7 @@ test("a filter made in Roundcube is stored and files the next message", { skip }
   await page.reload();
   await page.locator("#filterslist").getByText("Lottery").click();
   assert.equal(await form.locator("#rule_target0_list input").inputValue(), "Glückslos");
-  const stored = await run(`${program}`, ["--config", ...ready.config, "sieve", "get", user, "roundcube"]);
+  const stored = await run(`${program}`, ["--config", ...ready.config, "sieve", "get", "--account", user, "roundcube"]);
   assert.match(stored.stdout, /# rule:\[Lottery\].*"Glückslos".*fileinto "Trash"/s);
 
   const lmtp = ["--protocol", "LMTP", "--server", `127.0.0.1:${ready.nodes[0].ports.lmtp}`];

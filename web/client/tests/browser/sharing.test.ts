@@ -255,7 +255,7 @@ test("sharing: mail moves between accounts, and stays if its copy is refused", {
   await expectMail(anna, "Contract", []);
 
   await cluster.addMessage(anna, "archive", { subject: "Lease" });
-  cluster.command("account", "quota", ben.user, "--messages", "1");
+  cluster.command("quota", "set", "--account", ben.user, "--messages", "1");
   await open(bens, "Lease");
   await pick(bens, "Move to…", "Inbox");
   await notice(bens, "That account is full. Messages not copied: 1");
@@ -273,11 +273,13 @@ test("sharing: the owner ends a share", { skip }, async () => {
 });
 
 test("sharing: one folder is revoked, and another stays", { skip }, async () => {
-  for (const name of ["Archive", "INBOX"]) cluster.command("mailbox", "share", anna.user, name, ben.user, "read");
+  for (const name of ["Archive", "INBOX"]) {
+    cluster.command("share", "add", anna.user, ben.user, "read", "--mailbox", name);
+  }
   await bens.reload();
   await folder(bens, anna.user, "Archive").click();
   await open(bens, "Lease");
-  cluster.command("mailbox", "unshare", anna.user, "Archive", ben.user);
+  cluster.command("share", "remove", anna.user, ben.user, "--mailbox", "Archive");
   await notice(bens, "You no longer have access to that folder.");
   await folder(bens, anna.user, "Archive").waitFor({ state: "detached" });
   assert.equal(await bens.getByText("Lease").count(), 0);

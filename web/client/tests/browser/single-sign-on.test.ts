@@ -123,12 +123,12 @@ test("single sign-on: a user without a password signs in across nodes, adds a de
   await page.getByRole("link", { name: "Inbox" }).click();
   await page.getByText("From the phone").waitFor();
   await expectOutput(["account", "show", ANNA], /single sign-on/);
-  assert.match(cluster.command("session", "list", "--user", ANNA), /Chrome/);
+  assert.match(cluster.command("session", "list", "--account", ANNA), /Chrome/);
 
   await page.goto(`${cluster.address}#/settings`);
   await button(page, /^Sign out$/).click();
   await page.getByText("Then you will be redirected to").waitFor();
-  assert.doesNotMatch(cluster.command("session", "list", "--user", ANNA), /Chrome/);
+  assert.doesNotMatch(cluster.command("session", "list", "--account", ANNA), /Chrome/);
   await button(page, "Logout").first().click();
   await page.getByText("Session closed").waitFor();
   await page.goto(cluster.address);
