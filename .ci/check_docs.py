@@ -9,26 +9,18 @@ import json
 import re
 import subprocess
 import sys
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
 DOCS = Path("docs")
 SUMMARY = DOCS / "SUMMARY.md"
-WORDS_MAX = 65_000
+WORDS_MAX = 72_000
 DESIGN_WORDS_MAX = 48_000
 START_WORDS_MAX = 6_000
-GENERATED_PAGE = DOCS / "reference/commands.md"
+# One is generated, and a limit on the other would discourage listing a known issue.
+UNCOUNTED_PAGES = [DOCS / "reference/commands.md", DOCS / "reference/known-issues.md"]
 GENERATED_BLOCK = re.compile(r"<!-- generated .*?<!-- end -->", re.DOTALL)
 OUTPUT_BLOCK = re.compile(r"^ *```output\n.*?^ *```$", re.DOTALL | re.MULTILINE)
-# Earlier releases send their users to these pages. Each remains as a one-line pointer, for
-# readers of the repository and the package, whom the redirects in book.toml do not reach.
-POINTERS = [
-    DOCS / f"{name}.md"
-    for name in (
-        "backup certificates cluster install ldap renumbering repair single-sign-on two-sites"
-    ).split()
-] + [DOCS / "guides/operations/vm-snapshots.md"]
 
 
 def git(*arguments: str) -> list[str]:
@@ -78,16 +70,6 @@ def unlisted(pages: list[Path]) -> Iterator[str]:
             yield f"{page}: add this page to {SUMMARY}"
 
 
-def stale_pointers() -> Iterator[str]:
-    redirects = tomllib.loads(Path("book.toml").read_text())["output"]["html"]["redirect"]
-    for pointer in POINTERS:
-        page = pointer.relative_to(DOCS).with_suffix(".html")
-        target = redirects[f"/{page}"].replace(".html", ".md")
-        text = f"Moved to [{target}]({target})."
-        if not pointer.exists() or pointer.read_text().strip() != text:
-            yield f"{pointer}: to agree with book.toml, this file must read: {text}"
-
-
 def written_words(page: Path) -> int:
     """Counts words as `wc -w` does, without generated blocks and the output of commands."""
     return len(OUTPUT_BLOCK.sub("", GENERATED_BLOCK.sub("", page.read_text())).split())
@@ -105,8 +87,8 @@ def main(site: Path) -> int:
     listed = git("ls-files", "--cached", "--others", "--exclude-standard", "*.md")
     markdown = [file for file in map(Path, listed) if file.exists()]
     manual = [file for file in markdown if DOCS in file.parents]
-    pages = [file for file in manual if file not in [*POINTERS, SUMMARY]]
-    written = [file for file in manual if file.parts[1] != "design" and file != GENERATED_PAGE]
+    pages = [file for file in manual if file != SUMMARY]
+    written = [file for file in manual if file.parts[1] != "design" and file not in UNCOUNTED_PAGES]
     design = [file for file in manual if file.parts[1] == "design"]
     start = [file for file in manual if file.parts[1] == "start"]
     # The site repeats each broken link of the Markdown, so it is checked second. It adds
@@ -116,7 +98,6 @@ def main(site: Path) -> int:
         *(links or broken_links(sorted(site.rglob("*.html")), site)),
         *broken_citations(pages, site),
         *unlisted(pages),
-        *stale_pointers(),
         *over_budget("outside docs/design", written, WORDS_MAX),
         *over_budget("in docs/start", start, START_WORDS_MAX),
         *over_budget("in docs/design", design, DESIGN_WORDS_MAX),

@@ -4,7 +4,6 @@
   // The first match applies; other sections have weight 1.
   const weights = [
     [/^design\//, 0.25],
-    [/#former-commands$/, 0.25],
     [/^reference\/(commands|configuration|metrics|roles)\./, 0.35],
     [/^(reference|webmail)\//, 0.7],
   ];

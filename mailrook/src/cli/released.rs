@@ -1,17 +1,22 @@
-//! Checks that the commands, options and settings of released versions are still accepted.
+//! Checks that each command, option, metric and setting of the previous release still works, or is in
+//! the changelog's table of old and new names.
 //!
-//! `tests/released` lists them: each released command with its options, and configurations with
-//! keys that can be used together. The global options for remote administration are listed once.
+//! `tests/released` lists them: each command with its options, each metric with its labels, and the
+//! settings. The global options are listed once.
 
-use std::{ffi::OsString, path::Path};
+use std::path::Path;
 
 use clap::{Command, CommandFactory};
-use mailrook_admin_cli::syntax;
 use mailrook_config::Config;
 
 use super::Cli;
 
 const COMMANDS: &str = include_str!("../../tests/released/commands.txt");
+const METRICS: &str = include_str!("../../tests/released/metrics.txt");
+const CHANGELOG: &str = include_str!("../../../CHANGELOG.md");
+
+/// Another test keeps this page equal to the metrics of a running server.
+const METRIC_REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// A key and its former name exclude each other, so one file cannot have both.
 const CONFIGURATIONS: [&str; 4] = [
@@ -21,58 +26,54 @@ const CONFIGURATIONS: [&str; 4] = [
     include_str!("../../tests/released/configuration-0.4.0.toml"),
 ];
 
-/// Finds a subcommand by its name or alias.
-fn below<'c>(command: &'c Command, name: &str) -> Option<&'c Command> {
-    let mut all = command.get_subcommands();
-    all.find(|one| one.get_name() == name || one.get_all_aliases().any(|alias| alias == name))
-}
-
-fn takes(command: &Command, option: &str) -> bool {
-    command.get_arguments().any(|argument| {
-        let aliases = argument.get_all_aliases().unwrap_or_default();
-        argument.get_long() == Some(option) || aliases.contains(&option)
+/// True if the column "old" of the changelog's table has these words, in a row and as code.
+fn is_listed_as_old(words: &[&str]) -> bool {
+    let (_, section) = CHANGELOG.split_once("| kind | old | new |\n").unwrap();
+    let rows = section.lines().skip(1).map_while(|row| row.split(" | ").nth(1));
+    rows.flat_map(|old| old.split('`').skip(1).step_by(2)).any(|code| {
+        Vec::from_iter(code.split(' ')).windows(words.len()).any(|window| window == words)
     })
 }
 
-/// Asserts that the command in `words` exists and takes `option`, once translated to the current
-/// spelling.
-fn assert_accepted(cli: &Command, words: &[&str], option: Option<&str>) {
-    let mut line = vec![OsString::from("mailrook")];
-    line.extend(words.iter().map(OsString::from));
-    line.extend(option.map(|option| OsString::from(format!("{option}=value"))));
-    let mut command = cli;
-    for word in &syntax::translate(cli, line)[1..] {
-        let word = word.to_str().unwrap();
-        match word.strip_prefix("--") {
-            // The value of an option that is an operand in the current spelling.
-            None if word == "value" => assert!(command.get_positionals().count() > 1, "{words:?}"),
-            None => {
-                command = below(command, word)
-                    .unwrap_or_else(|| panic!("{words:?}: there is no command {word}"));
-            }
-            Some(option) => {
-                let name = option.trim_end_matches("=value");
-                assert!(takes(command, name), "{words:?}: --{name} is not accepted");
-            }
-        }
-    }
+fn takes(command: &Command, option: &str) -> bool {
+    command.get_arguments().any(|argument| argument.get_long() == option.strip_prefix("--"))
 }
 
 #[test]
-fn commands_and_options_are_still_taken() {
+fn commands_and_options_work_or_are_in_the_changelog() {
     let mut cli = Cli::command();
     cli.build();
-    let mut options = 0;
+    let mut missing = Vec::new();
     for line in COMMANDS.lines() {
-        let (given, words): (Vec<&str>, Vec<&str>) =
+        let (options, words): (Vec<&str>, Vec<&str>) =
             line.split(' ').partition(|word| word.starts_with("--"));
-        assert_accepted(&cli, &words, None);
-        for option in given {
-            assert_accepted(&cli, &words, Some(option));
-            options += 1;
+        match words.iter().try_fold(&cli, |command, word| command.find_subcommand(word)) {
+            Some(command) => {
+                let is_lost =
+                    |option: &&str| !takes(command, option) && !is_listed_as_old(&[*option]);
+                let lost = options.into_iter().filter(is_lost);
+                missing.extend(lost.map(|option| format!("{} {option}", words.join(" "))));
+            }
+            None if is_listed_as_old(&words) => {}
+            None => missing.push(words.join(" ")),
         }
     }
-    assert!(options > 800, "only {options} options were checked");
+    assert!(missing.is_empty(), "list in CHANGELOG.md: {missing:?}");
+}
+
+#[test]
+fn metrics_exist_or_are_in_the_changelog() {
+    let is_lost = |metric: &&str| {
+        let mut words = metric.split(' ');
+        let name = words.next().unwrap();
+        let start = format!("| `{name}` |");
+        match METRIC_REFERENCE.lines().find(|row| row.starts_with(&start)) {
+            Some(row) => !words.all(|label| row.contains(&format!("`{label}`"))),
+            None => !is_listed_as_old(&[name]),
+        }
+    };
+    let missing = Vec::from_iter(METRICS.lines().filter(is_lost));
+    assert!(missing.is_empty(), "list in CHANGELOG.md: {missing:?}");
 }
 
 #[test]

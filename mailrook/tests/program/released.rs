@@ -1,25 +1,18 @@
-//! JSON, metrics and routes of released versions, which later ones go on having.
+//! JSON fields and routes of released versions, which later ones keep.
 //!
-//! `tests/released` lists the fields that each command gave, and the metrics of a server, with their
-//! labels.
+//! `tests/released` lists the fields that each command gave.
 
 use std::{
     collections::BTreeSet,
     io::{Read, Write},
     net::TcpStream,
-    thread::sleep,
-    time::{Duration, Instant},
 };
 
 use serde_json::Value;
 
-use crate::{devices::sendmail, harness::Dev};
-
-/// Figures of the queue and of garbage collection appear only after a while.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::harness::Dev;
 
 const ANSWERS: &str = include_str!("../released/answers.txt");
-const METRICS: &str = include_str!("../released/metrics.txt");
 
 /// Adds the paths of all fields: `nodes[].ports.imap`.
 fn paths(value: &Value, path: &str, all: &mut BTreeSet<String>) {
@@ -40,27 +33,16 @@ fn paths(value: &Value, path: &str, all: &mut BTreeSet<String>) {
     }
 }
 
-fn get(dev: &Dev, route: &str) -> String {
+fn assert_served(dev: &Dev, route: &str) {
     let mut stream = TcpStream::connect(("127.0.0.1", dev.port("http"))).unwrap();
     write!(stream, "GET {route} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 "), "{route}: {answer}");
-    answer
-}
-
-/// True if the page has `metric`, which is a name followed by labels.
-fn has_metric(page: &str, metric: &str) -> bool {
-    let mut words = metric.split(' ');
-    let name = words.next().unwrap();
-    let labels: Vec<String> = words.map(|label| format!("{label}=\"")).collect();
-    let mut samples = page.lines().filter_map(|line| line.strip_prefix(name));
-    samples
-        .any(|rest| rest.starts_with([' ', '{']) && labels.iter().all(|label| rest.contains(label)))
 }
 
 #[test]
-fn json_fields_metrics_and_routes_of_earlier_releases_still_exist() {
+fn json_fields_and_routes_of_earlier_releases_still_exist() {
     let dev = Dev::start(&[], &[]);
     let user = "user1@example.test";
     for command in [
@@ -87,20 +69,7 @@ fn json_fields_metrics_and_routes_of_earlier_releases_still_exist() {
         }
     }
 
-    // Some figures are those of mail that waits.
-    let mail = "To: someone@elsewhere.test\nSubject: x\n\nx\n";
-    assert_eq!(sendmail(&dev, &["-t"], mail).0, 0);
-    let begin = Instant::now();
-    loop {
-        let page = get(&dev, "/metrics");
-        let missing = Vec::from_iter(METRICS.lines().filter(|metric| !has_metric(&page, metric)));
-        if missing.is_empty() {
-            break;
-        }
-        assert!(begin.elapsed() < PATIENCE, "{missing:?} are missing in {page}");
-        sleep(Duration::from_millis(200));
-    }
-    for route in ["/livez", "/readyz"] {
-        get(&dev, route);
+    for route in ["/livez", "/readyz", "/metrics"] {
+        assert_served(&dev, route);
     }
 }
