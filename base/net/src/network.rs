@@ -2,14 +2,12 @@
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
+use ipnet::IpNet;
 use thiserror::Error;
 
 /// Range of IP addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct IpNetwork {
-    base: IpAddr,
-    prefix_len: u8,
-}
+pub struct IpNetwork(IpNet);
 
 /// Error for an invalid network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -58,67 +56,49 @@ pub fn is_internet_address(address: IpAddr) -> bool {
 impl IpNetwork {
     /// Loopback networks: 127.0.0.0/8 and ::1.
     pub fn loopback() -> [IpNetwork; 2] {
-        let v4 = IpNetwork { base: IpAddr::from([127, 0, 0, 0]), prefix_len: 8 };
-        let v6 = IpNetwork { base: IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), prefix_len: 128 };
-        [v4, v6]
+        let v4 = IpNet::new_assert(IpAddr::from([127, 0, 0, 0]), 8);
+        [v4, IpAddr::V6(std::net::Ipv6Addr::LOCALHOST).into()].map(IpNetwork)
     }
 
     /// First address.
     pub fn base(&self) -> IpAddr {
-        self.base
+        self.0.addr()
     }
 
     /// Prefix length in bits.
     pub fn prefix_len(&self) -> u8 {
-        self.prefix_len
+        self.0.prefix_len()
     }
 
     /// True if the address is in the range. An IPv4 address mapped into IPv6 counts as the IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        mask(address.to_canonical(), self.prefix_len) == Some(self.base)
-            && address.to_canonical().is_ipv4() == self.base.is_ipv4()
+        self.0.contains(&address.to_canonical())
     }
 }
 
 /// Clears the host bits of an address; `None` if the prefix is longer than the address.
 pub(crate) fn mask(address: IpAddr, prefix_len: u8) -> Option<IpAddr> {
-    let (len, n) = (u32::from(prefix_len), address);
-    match n {
-        IpAddr::V4(v4) if len <= 32 => {
-            let kept = u32::MAX.checked_shl(32 - len).unwrap_or(0);
-            Some(IpAddr::from((u32::from(v4) & kept).to_be_bytes()))
-        }
-        IpAddr::V6(v6) if len <= 128 => {
-            let kept = u128::MAX.checked_shl(128 - len).unwrap_or(0);
-            Some(IpAddr::from((u128::from(v6) & kept).to_be_bytes()))
-        }
-        _ => None,
-    }
+    IpNet::new(address, prefix_len).ok().map(|network| network.network())
 }
 
 impl FromStr for IpNetwork {
     type Err = IpNetworkError;
 
     fn from_str(text: &str) -> Result<IpNetwork, IpNetworkError> {
-        let (address, prefix_len) = match text.split_once('/') {
-            Some((address, len)) => (address, Some(len)),
-            None => (text, None),
+        let network = match text.split_once('/') {
+            // The parser of ipnet reads 010.0.0.0 as decimal, and other programs as octal.
+            Some((address, len)) => (address.parse::<IpAddr>().ok().zip(len.parse::<u8>().ok()))
+                .and_then(|(address, len)| IpNet::new(address, len).ok()),
+            None => text.parse::<IpAddr>().ok().map(IpNet::from),
         };
-        let base: IpAddr = address.parse().map_err(|_| IpNetworkError)?;
-        let full = if base.is_ipv4() { 32 } else { 128 };
-        let prefix_len = prefix_len.map_or(Ok(full), str::parse).map_err(|_| IpNetworkError)?;
         // Set host bits probably indicate a typo.
-        if mask(base, prefix_len) == Some(base) {
-            Ok(IpNetwork { base, prefix_len })
-        } else {
-            Err(IpNetworkError)
-        }
+        network.filter(|network| network.trunc() == *network).map(IpNetwork).ok_or(IpNetworkError)
     }
 }
 
 impl fmt::Display for IpNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.base, self.prefix_len)
+        write!(f, "{}", self.0)
     }
 }
 
@@ -177,6 +157,7 @@ mod tests {
             "192.0.2.0/33",
             "192.0.2.1/24",
             "192.0.2/24",
+            "010.0.0.0/8",
             "2001:db8::/129",
             "x/8",
             "192.0.2.0/",
