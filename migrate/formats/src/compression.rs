@@ -3,12 +3,12 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, Chain, Cursor, Read, Seek},
+    io::{self, BufRead, BufReader, Cursor, Read, Seek},
 };
 
 use bzip2::bufread::BzDecoder;
 use flate2::bufread::GzDecoder;
-use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
+use zstd_safe::{DCtx, InBuffer, OutBuffer};
 
 /// Length of the longest magic number, rounded up.
 const MAGIC_BYTES_MAX: u64 = 16;
@@ -38,7 +38,8 @@ impl Container {
             | [b'B', b'Z', b'h', b'1'..=b'9', 0x17, ..] => Container::Bzip2,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Container::Xz,
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Container::Zstd,
-            _ if is_skippable_frame(start) => Container::Zstd,
+            // pzstd writes a skippable frame (RFC 8878 §3.1.2) before each frame.
+            [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Container::Zstd,
             _ if start.starts_with(DOVECOT_LZ4) => Container::DovecotLz4,
             _ if start.starts_with(b"CRYPTED\x03\x07") => Container::Encrypted,
             _ => return None,
@@ -103,7 +104,9 @@ pub(crate) fn decompress(mut input: impl Read + 'static) -> io::Result<Box<dyn R
             Box::new(MemberReader::new(input, BzDecoder::new, BzDecoder::into_inner))
         }
         Some(Container::Xz) => Box::new(lzma_rust2::XzReader::new(FullReads(input), true)),
-        Some(Container::Zstd) => Box::new(ZstdReader::new(input)?),
+        Some(Container::Zstd) => {
+            Box::new(ZstdReader { input, context: DCtx::create(), is_in_frame: false })
+        }
         Some(Container::DovecotLz4) => Box::new(Lz4Reader::new(input)?),
         Some(Container::Encrypted) => {
             return Err(io::Error::other(
@@ -166,52 +169,30 @@ impl<R: Read> Read for FullReads<R> {
     }
 }
 
-/// True for a skippable frame of zstd (RFC 8878 §3.1.2), which pzstd writes before each frame.
-fn is_skippable_frame(start: &[u8]) -> bool {
-    matches!(start, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
-}
-
-/// Decoder of a frame whose magic number has been read ahead.
-type ZstdFrame<R> = StreamingDecoder<Chain<Cursor<[u8; 4]>, R>, FrameDecoder>;
-
-/// Reader of all frames of a zstd stream (RFC 8878 §3.1). The library reads one frame, and does not
-/// verify its checksum.
-struct ZstdReader<R: Read>(Option<ZstdFrame<R>>);
-
-impl<R: BufRead> ZstdReader<R> {
-    /// Opens the next frame with data, if there is one.
-    fn new(mut input: R) -> io::Result<ZstdReader<R>> {
-        while !input.fill_buf()?.is_empty() {
-            let mut word = [0_u8; 4];
-            input.read_exact(&mut word)?;
-            if !is_skippable_frame(&word) {
-                let frame = StreamingDecoder::new(Cursor::new(word).chain(input));
-                return Ok(ZstdReader(Some(frame.map_err(io::Error::other)?)));
-            }
-            input.read_exact(&mut word)?;
-            let len = u64::from(u32::from_le_bytes(word));
-            if io::copy(&mut (&mut input).take(len), &mut io::sink())? < len {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(ZstdReader(None))
-    }
+/// Reader of all frames of a zstd stream (RFC 8878 §3.1).
+struct ZstdReader<R> {
+    input: R,
+    context: DCtx<'static>,
+    is_in_frame: bool,
 }
 
 impl<R: BufRead> Read for ZstdReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while let Some(mut frame) = self.0.take() {
-            let len = frame.read(buffer)?;
-            if len > 0 || buffer.is_empty() {
-                self.0 = Some(frame);
+        while !buffer.is_empty() && (self.is_in_frame || !self.input.fill_buf()?.is_empty()) {
+            let mut input = InBuffer::around(self.input.fill_buf()?);
+            let mut output = OutBuffer::around(&mut *buffer);
+            let wanted = self.context.decompress_stream(&mut output, &mut input);
+            let wanted =
+                wanted.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
+            let (consumed, len) = (input.pos(), output.pos());
+            self.input.consume(consumed);
+            self.is_in_frame = wanted > 0;
+            if len > 0 {
                 return Ok(len);
             }
-            let (input, decoder) = frame.into_parts();
-            let stated = decoder.get_checksum_from_data();
-            if stated.is_some() && stated != decoder.get_calculated_checksum() {
-                return Err(io::Error::other("wrong zstd checksum"));
+            if consumed == 0 && self.is_in_frame {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            *self = ZstdReader::new(input.into_inner().1)?;
         }
         Ok(0)
     }
