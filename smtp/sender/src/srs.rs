@@ -14,6 +14,7 @@
 //! I/O; `srs_rewriter` holds the keys and the table.
 
 use mailrook_types::{Address, Domain, LocalPart, Timestamp};
+use subtle::ConstantTimeEq;
 
 /// Length of the hash in an SRS address: 30 bits. Guessing one takes a billion RCPT commands, and
 /// only allows mail to a single address.
@@ -109,7 +110,9 @@ pub(crate) fn decode_sender(
     let rest = rest.strip_prefix('=')?;
     let (proof, rest) = rest.split_once('=')?;
     let kind_text = if kind == 0 { "0" } else { "1" };
-    let is_ours = |key: &SrsKey| eq_constant_time(proof, &hash(key, kind_text, rest));
+    let given = proof.to_ascii_lowercase();
+    let is_ours =
+        |key: &SrsKey| bool::from(given.as_bytes().ct_eq(hash(key, kind_text, rest).as_bytes()));
     // Try all keys, so that timing does not reveal which one matched.
     if keys.iter().filter(|key| is_ours(key)).count() == 0 {
         return None;
@@ -190,14 +193,6 @@ fn hash(key: &SrsKey, kind: &str, text: &str) -> String {
 fn base32(digest: &blake3::Hash, len: usize) -> String {
     let letter = |byte: &u8| char::from(ALPHABET[usize::from(byte % 32)]);
     digest.as_bytes().iter().take(len).map(letter).collect()
-}
-
-/// Compares in constant time.
-fn eq_constant_time(granted: &str, expected: &str) -> bool {
-    let granted = granted.to_ascii_lowercase();
-    let pairs = granted.bytes().zip(expected.bytes());
-    let differs = pairs.fold(0, |differs, (one, other)| differs | (one ^ other));
-    granted.len() == expected.len() && differs == 0
 }
 
 fn day(now: Timestamp) -> u64 {
