@@ -1,7 +1,7 @@
 //! `mailrook backup create` and `mailrook backup prune`
 
 use std::{
-    env, fs,
+    env,
     io::{self, IsTerminal, Write},
     path::Path,
     time::Duration,
@@ -233,7 +233,7 @@ pub fn public_key(given: &str) -> Result<String, CliError> {
         // The server validates the key.
         return Ok(given.to_owned());
     }
-    let text = fs::read_to_string(given)
+    let text = mailrook_net::read_text_file(Path::new(given), 1 << 20)
         .map_err(|error| CliError::Refused(format!("cannot read {given}: {error}")))?;
     let public = text.lines().find_map(|line| line.strip_prefix(PUBLIC_KEY));
     public.map(|key| key.trim().to_owned()).ok_or_else(|| {
@@ -261,6 +261,8 @@ fn s3_access() -> S3Access {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

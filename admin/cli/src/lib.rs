@@ -303,11 +303,15 @@ impl From<UnexpectedReply> for CliError {
 impl From<ConfigError> for CliError {
     fn from(error: ConfigError) -> CliError {
         match &error {
-            ConfigError::Read { path, .. } => CliError::Usage(format!(
-                "{error}\nSpecify the file with --config FILE or MAILROOK_CONFIG; {} is the default.",
-                if path == Path::new(DEFAULT_PATH) { "this" } else { DEFAULT_PATH }
-            )),
-            ConfigError::Invalid(_) => CliError::Refused(error.to_string()),
+            ConfigError::Read { path, error: cause }
+                if cause.kind() != std::io::ErrorKind::InvalidData =>
+            {
+                CliError::Usage(format!(
+                    "{error}\nSpecify the file with --config FILE or MAILROOK_CONFIG; {} is the default.",
+                    if path == Path::new(DEFAULT_PATH) { "this" } else { DEFAULT_PATH }
+                ))
+            }
+            _ => CliError::Refused(error.to_string()),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
     path::{Path, PathBuf},
 };
 
@@ -360,14 +359,8 @@ pub(super) async fn accounts_of(
 /// Reads one address per line, skipping empty lines and lines that start with #.
 fn read_addresses(file: &Path) -> Result<Vec<Address>, CliError> {
     let name = file.display();
-    let failed = |error: io::Error| CliError::Refused(format!("{name}: {error}"));
-    let len = fs::metadata(file).map_err(failed)?.len();
-    if len > FILE_BYTES_MAX {
-        return Err(CliError::Refused(format!(
-            "{name} is too large for a list of addresses: {len} bytes, the limit is {FILE_BYTES_MAX}"
-        )));
-    }
-    let text = fs::read_to_string(file).map_err(failed)?;
+    let text = mailrook_net::read_text_file(file, FILE_BYTES_MAX)
+        .map_err(|error| CliError::Refused(format!("{name}: {error}")))?;
     addresses_in(&text).map_err(|error| CliError::Refused(format!("{name}, {error}")))
 }
 

@@ -4,16 +4,14 @@ use std::{
     env,
     ffi::OsString,
     fs::File,
-    io::Read,
     path::{Path, PathBuf},
 };
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
 use mailrook_admin_api::{AdminUrl, RemoteServer, Secret};
-use mailrook_net::Trust;
+use mailrook_net::{Trust, read_text};
 
-use crate::{CliError, account_import::text};
+use crate::CliError;
 
 const URL_VARIABLE: &str = "MAILROOK_ADMIN_URL";
 const TOKEN_VARIABLE: &str = "MAILROOK_ADMIN_TOKEN";
@@ -74,7 +72,7 @@ impl RemoteArguments {
     fn token(&self) -> Result<Secret, String> {
         // Errors omit the path, in case the token was given in its place.
         let from_file = |source: &str, path: &Path| {
-            let token = read(path).and_then(|bytes| parse_token(&bytes));
+            let token = read(path).and_then(|text| parse_token(&text));
             token.map_err(|why| format!("cannot use the file in {source}: {why}"))
         };
         if let Some(path) = &self.admin_token_file {
@@ -82,7 +80,7 @@ impl RemoteArguments {
         }
         match (variable(TOKEN_VARIABLE), variable(TOKEN_FILE_VARIABLE)) {
             (None, Some(path)) => from_file(TOKEN_FILE_VARIABLE, path.as_ref()),
-            (Some(token), None) => parse_token(token.as_encoded_bytes())
+            (Some(token), None) => parse_token(&token.to_string_lossy())
                 .map_err(|why| format!("invalid {TOKEN_VARIABLE}: {why}")),
             (Some(_), Some(_)) => {
                 Err(format!("both {TOKEN_VARIABLE} and {TOKEN_FILE_VARIABLE} are set; unset one"))
@@ -99,7 +97,7 @@ impl RemoteArguments {
         let Some(path) = self.admin_ca_file.clone().or_else(from_environment) else {
             return Ok(Trust::system());
         };
-        let trust = read(&path).and_then(|bytes| Trust::from_pem(to_pem(&bytes)?.as_bytes()));
+        let trust = read(&path).and_then(|pem| Trust::from_pem(pem.as_bytes()));
         trust.map_err(|why| format!("cannot use the CA file {}: {why}", path.display()))
     }
 }
@@ -129,30 +127,14 @@ fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| error.to_string())?;
-    match bytes.len() as u64 > FILE_BYTES_MAX {
-        true => Err("the file is too large".to_owned()),
-        false => Ok(bytes),
-    }
+fn read(path: &Path) -> Result<String, String> {
+    let text = File::open(path).and_then(|file| read_text(file, FILE_BYTES_MAX));
+    text.map_err(|error| error.to_string())
 }
 
-/// Decodes a text file, and returns its non-empty lines without the invisible characters around
-/// them.
-fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
-    let text = text::decode(bytes).map_err(|_| "this is not a text file")?;
-    let is_blank = |c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}');
-    let lines = text.content.lines().map(|line| line.trim_matches(is_blank));
-    let lines = lines.filter(|line| !line.is_empty());
-    Ok(lines.map(str::to_owned).collect())
-}
-
-fn parse_token(bytes: &[u8]) -> Result<Secret, String> {
-    let mut lines = lines(bytes)?;
-    lines.retain(|line| !line.starts_with('#'));
+fn parse_token(text: &str) -> Result<Secret, String> {
+    let mut lines = Vec::from_iter(text.lines().map(str::trim));
+    lines.retain(|line| !line.is_empty() && !line.starts_with('#'));
     let token = match lines.as_slice() {
         [line] => line.trim_matches(['"', '\'']),
         _ => "",
@@ -165,30 +147,13 @@ fn parse_token(bytes: &[u8]) -> Result<Secret, String> {
     }
 }
 
-/// Converts a certificate in DER, or in PEM that an editor has reformatted, to strict PEM.
-fn to_pem(bytes: &[u8]) -> Result<String, String> {
-    match bytes {
-        // A SEQUENCE with a long-form length (X.690 §8.1.3.5).
-        [0x30, 0x81 | 0x82, ..] => Ok(format!(
-            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----",
-            STANDARD.encode(bytes)
-        )),
-        _ => Ok(lines(bytes)?.join("\n").replace('\u{a0}', " ")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn token_is_read_as_editors_save_it() {
-        for file in [
-            &b"a_1"[..],
-            b"\xef\xbb\xbfa_1\r\n",
-            b"# laptop\n\n \"a_1\" \r\n\x1a",
-            b"\xff\xfea\0_\x001\0\r\0\n\0",
-        ] {
+        for file in ["a_1", "a_1\r\n", "# laptop\n\n \"a_1\" \r\n"] {
             assert_eq!(parse_token(file).unwrap().reveal(), "a_1", "{file:?}");
         }
     }
@@ -196,15 +161,7 @@ mod tests {
     #[test]
     fn other_content_is_not_sent_as_a_token() {
         for file in ["", "one\ntwo", "TOKEN=one", "Bearer one", "{\"a\":1}"] {
-            assert!(parse_token(file.as_bytes()).is_err(), "{file}");
+            assert!(parse_token(file).is_err(), "{file}");
         }
-    }
-
-    #[test]
-    fn der_and_indented_pem_give_the_same_certificate() {
-        let pem =
-            "\u{feff} -----BEGIN CERTIFICATE-----\r\n  MIIB \r\n\r\n -----END CERTIFICATE-----";
-        let der = to_pem(&[0x30, 0x82, 0x01]).unwrap();
-        assert_eq!(to_pem(pem.as_bytes()).unwrap(), der);
     }
 }

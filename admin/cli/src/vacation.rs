@@ -65,7 +65,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Off { address } => (address.clone(), AdminRequest::vacation_off(address)),
         Command::Set { address, subject, text, from, until } => {
             let text = match text.as_str() {
-                "-" => io::read_to_string(io::stdin()).map_err(|error| {
+                "-" => mailrook_net::read_text(io::stdin(), 1 << 20).map_err(|error| {
                     CliError::Refused(format!("cannot read standard input: {error}"))
                 })?,
                 _ => text,

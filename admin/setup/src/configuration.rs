@@ -11,6 +11,7 @@ use mailrook_config::{
     DEFAULT_SPOOL, Environment,
 };
 use mailrook_types::Domain;
+use toml_edit::{DocumentMut, Item};
 
 use super::answers::ServiceAddress;
 
@@ -130,16 +131,22 @@ pub fn without_store_creation(text: &str) -> Option<String> {
 
 /// Adds lines to the table with this header, creating the table if it is missing.
 pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
-    let mut at = 0;
-    for line in text.split_inclusive('\n') {
-        at += line.len();
-        if line.split('#').next().is_some_and(|line| line.trim() == header) {
-            let end = if line.ends_with('\n') { "" } else { "\n" };
-            return format!("{}{end}{setting}{}", &text[..at], &text[at..]);
+    if let (Ok(mut file), Ok(added)) = (text.parse::<DocumentMut>(), setting.parse::<DocumentMut>())
+        && let Some(Item::Table(table)) = file.get_mut(header.trim_matches(['[', ']']))
+    {
+        for (key, value) in added.iter().filter_map(|(name, _)| added.get_key_value(name)) {
+            table.insert_formatted(key, value.clone());
         }
+        return file.to_string();
     }
+    // A new table follows the comments at the end, which belong to the last table.
     let end = if text.ends_with('\n') { "" } else { "\n" };
     format!("{text}{end}\n{header}\n{setting}")
+}
+
+/// Reads the text of a configuration file.
+pub fn read(path: &Path) -> io::Result<String> {
+    mailrook_net::read_text_file(path, 1 << 20)
 }
 
 /// Parses a configuration as the server will, with the overrides of the environment.
@@ -306,6 +313,19 @@ mod tests {
         }
         let explicit = format!("{text}[store]\ncreate = true\n");
         assert_eq!(without_store_creation(&explicit), None);
+    }
+
+    #[test]
+    fn setting_joins_its_table_however_that_is_written() {
+        for text in
+            ["[ store ]\nshards = 2\n", "store.shards = 2\n", "['store'] # disk\nshards = 2"]
+        {
+            let amended = with_setting(text, "[store]", "# Why.\ncreate = false\n");
+            let expected: toml::Table =
+                toml::from_str("store = { shards = 2, create = false }").unwrap();
+            assert_eq!(toml::from_str::<toml::Table>(&amended).unwrap(), expected, "{amended}");
+            assert!(amended.contains("# Why.\n") && amended.starts_with(text), "{amended}");
+        }
     }
 
     #[test]

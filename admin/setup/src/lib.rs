@@ -485,7 +485,7 @@ impl Setup<'_> {
         let is_of_cluster = arguments.cluster || self.token.is_some();
         if is_of_cluster && planned.config.cluster.listen.is_empty() {
             let unread = |error| CliError::Refused(format!("cannot read {path}: {error}"));
-            let text = std::fs::read_to_string(&self.path).map_err(unread)?;
+            let text = configuration::read(&self.path).map_err(unread)?;
             planned.text = configuration::with_cluster(&text, &self.node_address()?);
             planned.file = FileChange::Amended;
             planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
@@ -624,7 +624,7 @@ impl Setup<'_> {
     ) -> Result<(), CliError> {
         let path = self.path.display();
         if planned.file == FileChange::Kept {
-            planned.text = std::fs::read_to_string(&self.path)
+            planned.text = configuration::read(&self.path)
                 .map_err(|error| CliError::Refused(format!("cannot read {path}: {error}")))?;
             planned.file = FileChange::Amended;
         }

@@ -130,7 +130,7 @@ pub fn carry_out(
 
 /// Keeps a server that has its store from creating another one.
 pub fn forbid_new_store(path: &Path) -> io::Result<()> {
-    let Some(text) = without_store_creation(&fs::read_to_string(path)?) else {
+    let Some(text) = without_store_creation(&configuration::read(path)?) else {
         return Ok(());
     };
     configuration::parse(&text, path).map_err(|error| io::Error::other(error.to_string()))?;

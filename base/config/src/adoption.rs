@@ -97,9 +97,8 @@ impl ConfigSource {
         let lines = spans.iter().filter(|span| !span.is_empty());
         let lines =
             BTreeSet::from_iter(lines.flat_map(|span| line(span.start)..=line(span.end - 1)));
-        let body = self.text.trim_start_matches('\u{feff}');
-        let mut text = self.text[..self.text.len() - body.len()].to_owned();
-        for (number, line) in body.split_inclusive('\n').enumerate() {
+        let mut text = String::new();
+        for (number, line) in self.text.split_inclusive('\n').enumerate() {
             text.extend([if lines.contains(&number) { "# adopted: " } else { "" }, line]);
         }
         text

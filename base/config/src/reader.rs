@@ -1,7 +1,7 @@
 //! Strict TOML reader. Reports each unknown key with its line and the closest valid name, and each
 //! invalid value with the expected type. Errors are collected, so that one run shows them all.
 
-use std::{cell::RefCell, fmt, path::Path, string::FromUtf8Error};
+use std::{cell::RefCell, fmt, path::Path};
 
 use toml::de::{DeTable, DeValue};
 
@@ -39,27 +39,6 @@ pub struct ConfigProblems {
     pub file: String,
     /// Errors, sorted by line; never empty.
     pub problems: Vec<ConfigProblem>,
-}
-
-impl ConfigProblems {
-    /// Reports the first line that is not valid UTF-8.
-    pub(super) fn not_utf8(path: &Path, error: &FromUtf8Error) -> ConfigProblems {
-        let bytes = error.as_bytes();
-        let valid = &bytes[..error.utf8_error().valid_up_to()];
-        let message = match bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-            true => "the file is UTF-16; save it as UTF-8",
-            false => "this line is not UTF-8 (Latin-1, perhaps); save the file as UTF-8",
-        };
-        ConfigProblems {
-            file: path.display().to_string(),
-            problems: vec![ConfigProblem {
-                line: Some(1 + valid.iter().filter(|byte| **byte == b'\n').count()),
-                variable: None,
-                message: message.to_owned(),
-                is_conflict: false,
-            }],
-        }
-    }
 }
 
 impl fmt::Display for ConfigProblems {

@@ -157,7 +157,8 @@ fn spool_for(data_dir: &Path, default: PathBuf) -> PathBuf {
 /// Returns the spool directory, even if the configuration is invalid or unreadable, because local
 /// programs must still be able to send mail.
 pub fn spool_path(config: &Path) -> PathBuf {
-    let text = std::fs::read_to_string(config).unwrap_or_default();
+    let text =
+        mailrook_net::read_text_file(config, crate::source::FILE_BYTES_MAX).unwrap_or_default();
     let config = std::path::absolute(config).unwrap_or_else(|_| config.to_owned());
     let environment = crate::Environment::of_process();
     let reader = ConfigReader::new(&text, config.parent().unwrap_or(Path::new("/")))

@@ -74,7 +74,6 @@ impl ConfigSource {
     pub fn load_with(path: &Path, environment: Environment) -> Result<Self, ConfigError> {
         let at_fault = |error| ConfigError::Read { path: path.to_owned(), error };
         let path = std::path::absolute(path).map_err(at_fault)?;
-        let mut bytes = Vec::new();
         let file = match fs::File::open(&path) {
             Err(error)
                 if error.kind() == io::ErrorKind::NotFound && environment.replaces(&path) =>
@@ -83,16 +82,8 @@ impl ConfigSource {
             }
             opened => opened.map_err(at_fault)?,
         };
-        io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut bytes)
-            .map_err(at_fault)?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            let large = format!("the file has more than {FILE_BYTES_MAX} bytes; check the path");
-            return Err(at_fault(io::Error::new(io::ErrorKind::FileTooLarge, large)));
-        }
-        match String::from_utf8(bytes) {
-            Ok(text) => Ok(ConfigSource { path, text, environment }),
-            Err(error) => Err(ConfigProblems::not_utf8(&path, &error).into()),
-        }
+        let text = mailrook_net::read_text(file, FILE_BYTES_MAX).map_err(at_fault)?;
+        Ok(ConfigSource { path, text, environment })
     }
 
     /// `path` appears in error messages, and relative paths are resolved against its directory.

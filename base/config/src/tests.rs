@@ -758,8 +758,10 @@ fn another_encoding_is_named_with_its_line() {
         Config::load(&path).map_err(|error| error.to_string())
     };
     let error = load(b"hostname = \"m.test\"\n# B\xfcro\n").unwrap_err();
-    assert!(error.contains("mailrook.toml:2: this line is not UTF-8"), "{error}");
-    assert!(load(b"\xff\xfeh\0").unwrap_err().contains("UTF-16"));
+    assert!(error.contains("line 2: the text is not UTF-8; save the file as UTF-8"), "{error}");
+    let utf16: Vec<u8> =
+        format!("\u{feff}{LEAST}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(load(&utf16).unwrap(), load(LEAST.as_bytes()).unwrap());
     assert_eq!(
         load(format!("\u{feff}{LEAST}").as_bytes()).unwrap(),
         load(LEAST.as_bytes()).unwrap()

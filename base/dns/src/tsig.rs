@@ -1,6 +1,6 @@
 //! TSIG keys (RFC 8945), and the files that hold them.
 
-use std::{fs::File, io::Read, path::Path};
+use std::path::Path;
 
 use data_encoding::BASE64;
 use hickory_proto::rr::{TSigner, rdata::tsig::TsigAlgorithm};
@@ -10,7 +10,7 @@ use crate::{DnsName, resolve::to_hickory_name};
 /// Permitted clock skew in seconds (RFC 8945 §10).
 const FUDGE_S: u16 = 300;
 
-/// Maximum number of bytes read; guards against a wrong path.
+/// Maximum size of a key file; guards against a wrong path.
 const FILE_LEN_MAX: u64 = 16 << 10;
 
 const EXPECTED: &str = "expected one TSIG key, as `tsig-keygen NAME` or `keymgr -t NAME` writes it";
@@ -21,9 +21,7 @@ pub struct TsigKey(#[doc(hidden)] pub TSigner);
 impl TsigKey {
     /// Reads a key in the format of BIND or Knot. Errors never quote the file.
     pub fn from_file(path: &Path) -> Result<TsigKey, String> {
-        let mut text = String::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_LEN_MAX).read_to_string(&mut text))
+        let text = mailrook_net::read_text_file(path, FILE_LEN_MAX)
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         TsigKey::parse(&text).map_err(|error| format!("{}: {error}", path.display()))
     }
@@ -59,7 +57,7 @@ impl TsigKey {
 
 /// Splits a line into words, up to a comment. Base64 may begin with two slashes, too.
 fn words_of(line: &str) -> impl Iterator<Item = &str> {
-    line.split(|c: char| c.is_whitespace() || "{};\"\u{feff}".contains(c))
+    line.split(|c: char| c.is_whitespace() || "{};\"".contains(c))
         .filter(|word| !word.is_empty())
         .take_while(|word| !word.starts_with('#') && !matches!(*word, "//" | "/*"))
 }

@@ -41,6 +41,7 @@ mod session_id;
 mod stream;
 #[cfg(test)]
 mod test_tls;
+mod text_file;
 mod throttle;
 mod tls;
 mod trust;
@@ -74,6 +75,7 @@ pub use serve::{ClientConnection, ListenerSettings, PeerAddress, serve};
 pub use server_trust::Trust;
 pub use session_id::SessionId;
 pub use stream::{Stream, TlsChannelBindings, TlsInfo};
+pub use text_file::{EncodingError, decode_text, read_text, read_text_file};
 pub use throttle::{
     LoginAttemptFacts, LoginNameHash, LoginThrottle, LoginThrottleSettings, LoginThrottleStats,
     LoginThrottleUpdate, SecretDigest,

@@ -13,6 +13,8 @@ use std::{
 use parking_lot::RwLock;
 use zeroize::Zeroizing;
 
+use crate::decode_text;
+
 /// Maximum size of a file; guards against a wrong path.
 const FILE_BYTES_MAX: usize = 4_096;
 
@@ -34,13 +36,12 @@ pub fn load_secret(path: &Path) -> io::Result<String> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
     let mut file = File::open(path)?.take(FILE_BYTES_MAX as u64 + 1);
     file.read_to_end(&mut bytes)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| invalid("is not UTF-8"))?;
-    let secret = text.trim_start_matches('\u{feff}');
-    let secret = secret.trim_end_matches(['\r', '\n']);
+    let text = Zeroizing::new(decode_text(&bytes, None).map_err(|_| invalid("is not UTF-8"))?);
+    let secret = text.trim_end_matches(['\r', '\n']);
     if secret.trim().is_empty() {
         return Err(invalid("is empty"));
     }
-    if bytes.len() > FILE_BYTES_MAX || secret.contains(['\r', '\n', '\0']) {
+    if bytes.len() > FILE_BYTES_MAX || secret.contains(['\r', '\n']) {
         return Err(invalid("has other content"));
     }
     let kept = Zeroizing::new(secret.to_owned());
@@ -79,7 +80,7 @@ mod tests {
             (b"\xef\xbb\xbf\r\n", "is empty"),
             (b"one\ntwo\n", "other content"),
             (&[b'x'; FILE_BYTES_MAX + 1], "other content"),
-            (b"\xff\xfep\0w\0", "not UTF-8"),
+            (b"gr\xfcn", "not UTF-8"),
         ] {
             fs::write(file.path(), bytes).unwrap();
             let error = load_secret(file.path()).unwrap_err().to_string();

@@ -35,8 +35,8 @@ impl Trust {
     /// # Errors
     /// Fails if the text contains no usable certificate.
     pub fn from_pem(pem: &[u8]) -> Result<Trust, String> {
-        let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
-        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+        let pem = crate::certificate::without_byte_order_marks(pem);
+        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
         let certificates = certificates.map_err(|error| format!("invalid PEM: {error}"))?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());

@@ -68,8 +68,7 @@ impl TokenSource {
     /// Fails if the text is not such a file. The error does not quote it.
     pub fn google(key_file: &str) -> std::result::Result<TokenSource, String> {
         let wrong = |why: &str| format!("not the JSON key of a Google service account: {why}");
-        let file: Value = serde_json::from_str(key_file.trim_start_matches('\u{feff}'))
-            .map_err(|_| wrong("invalid JSON"))?;
+        let file: Value = serde_json::from_str(key_file).map_err(|_| wrong("invalid JSON"))?;
         let field = |name: &str| {
             let value = file[name].as_str();
             value.ok_or_else(|| wrong(&format!("\"{name}\" is missing")))

@@ -1,10 +1,6 @@
 //! Access to the files of a configuration directory, and the settings found in them.
 
-use std::{
-    fs::File,
-    io::Read,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 /// Maximum size of a file: enough for a table of a million aliases.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -12,9 +8,6 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Files that Postfix keeps next to its directory. A new server has its own, which must not be
 /// mistaken for those of a copied configuration.
 const SIBLING_FILES: [&str; 2] = ["aliases", "mailname"];
-
-/// Reason to refuse an address in which [`read_text`] has replaced bytes.
-pub(crate) const NOT_UTF8: &str = "an address is not UTF-8: convert the file with iconv";
 
 /// Configuration directory, which may be a copy from another machine.
 pub(crate) struct ConfigDir {
@@ -54,22 +47,14 @@ impl ConfigDir {
     }
 }
 
-/// Reads a text file. Comments are often in Latin-1, so invalid UTF-8 is replaced.
+/// Reads a text file.
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let failed = |why: &dyn std::fmt::Display| format!("cannot read {}: {why}", path.display());
     // Opening a FIFO would block.
     if !path.metadata().map_err(|error| failed(&error))?.is_file() {
         return Err(failed(&"not a regular file"));
     }
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| failed(&error))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(failed(&format!("more than {FILE_BYTES_MAX} bytes")));
-    }
-    let text = String::from_utf8_lossy(&bytes);
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    mailrook_net::read_text_file(path, FILE_BYTES_MAX).map_err(|error| failed(&error))
 }
 
 impl Setting {

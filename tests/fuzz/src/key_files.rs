@@ -89,5 +89,5 @@ fn tsig_files(secret: &str) -> [String; 2] {
 }
 
 fn saved_on_windows(text: &str) -> String {
-    format!("\u{feff}{}", text.replace('\n', "\r\n"))
+    text.replace('\n', "\r\n")
 }

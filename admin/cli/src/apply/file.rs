@@ -1,10 +1,6 @@
 //! The file of `mailrook apply`, with the checks that need no server.
 
-use std::{
-    fs::File,
-    io::{self, Read},
-    path::Path,
-};
+use std::path::Path;
 
 use clap::ValueEnum;
 use mailrook_admin_api::{
@@ -16,7 +12,7 @@ use mailrook_types::Address;
 use toml::de::DeTable;
 
 use super::table::{Lines, Problem, Table};
-use crate::{CliError, account_import, names::parse_domain, new_address, quota};
+use crate::{CliError, names::parse_domain, new_address, quota};
 
 /// Maximum size of the file: several times what fits in a request, for comments and paths.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -39,7 +35,7 @@ impl SiteFile {
     /// Reads a file and the password files that it names.
     pub(super) fn read(path: &Path) -> Result<SiteFile, CliError> {
         let name = path.display().to_string();
-        let text = read_text(path)
+        let text = mailrook_net::read_text_file(path, FILE_BYTES_MAX)
             .map_err(|why| CliError::Refused(format!("cannot read {name}: {why}")))?;
         let mut file = SiteFile { name, entries: Vec::new() };
         let directory = path.parent().unwrap_or(path);
@@ -137,27 +133,6 @@ pub fn check_site_file(text: &str) -> (usize, Vec<usize>) {
     file.entries.retain(|entry| !matches!(entry.declaration, Declaration::Site(_)));
     let lines = problems.into_iter().map(|(line, _)| line);
     (file.entries.len(), lines.collect())
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    let input: Box<dyn Read> = match path == Path::new("-") {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(path)?),
-    };
-    let mut bytes = Vec::new();
-    input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other("the file is too large; split it"));
-    }
-    let text = account_import::text::decode(&bytes).map_err(io::Error::other)?;
-    // A wrong guess would create accounts with garbled addresses.
-    if text.is_guessed
-        && let Err(error) = str::from_utf8(&bytes)
-    {
-        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-        return Err(io::Error::other(format!("line {line}: the text is not UTF-8")));
-    }
-    Ok(text.content)
 }
 
 fn read_password(path: &Path) -> Result<Secret, String> {

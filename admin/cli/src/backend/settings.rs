@@ -1,7 +1,6 @@
 //! Options of `mailrook backend add` and `set`.
 
 use std::{
-    fs,
     io::{self, IsTerminal},
     net::Ipv6Addr,
     path::{Path, PathBuf},
@@ -157,8 +156,7 @@ impl Settings {
 
 fn google_login(path: &Path) -> Result<BackendLogin, CliError> {
     let text = read_file(path)?;
-    let text = text.trim_start_matches('\u{feff}');
-    let key: serde_json::Value = serde_json::from_str(text)
+    let key: serde_json::Value = serde_json::from_str(&text)
         .map_err(|error| CliError::Refused(format!("{} is not JSON: {error}", path.display())))?;
     let field = |name: &str| {
         key[name].as_str().map(str::to_owned).ok_or_else(|| {
@@ -175,8 +173,11 @@ fn google_login(path: &Path) -> Result<BackendLogin, CliError> {
     })
 }
 
+/// Maximum size of a key or CA file.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
 fn read_file(path: &Path) -> Result<String, CliError> {
-    fs::read_to_string(path)
+    mailrook_net::read_text_file(path, FILE_BYTES_MAX)
         .map_err(|error| CliError::Refused(format!("cannot read {}: {error}", path.display())))
 }
 
@@ -247,7 +248,7 @@ mod tests {
     #[test]
     fn google_key_with_a_syntax_error_names_the_line() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, "{\"token_uri\": \"x\",\n}").unwrap();
+        std::fs::write(&file, "{\"token_uri\": \"x\",\n}").unwrap();
         let result = google_login(file.path());
         assert!(matches!(result, Err(CliError::Refused(text)) if text.contains("line 2")));
     }

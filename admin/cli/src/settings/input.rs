@@ -7,8 +7,7 @@ use std::{
 };
 
 use mailrook_config::SiteSettings;
-
-use crate::account_import::text::decode;
+use mailrook_net::read_text;
 
 /// Maximum size of a file, as for the configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -54,16 +53,8 @@ fn parse_words(words: &[String]) -> Result<SiteSettings, String> {
 }
 
 fn parse_file(file: impl Read) -> Result<SiteSettings, String> {
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("the file has more than {FILE_BYTES_MAX} bytes; check the path"));
-    }
-    let text = decode(&bytes)?;
-    if text.is_guessed {
-        return Err("the file is not UTF-8; save it in that encoding".to_owned());
-    }
-    let settings = SiteSettings::parse_toml(&text.content)?;
+    let text = read_text(file, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
+    let settings = SiteSettings::parse_toml(&text)?;
     match settings.is_empty() {
         true => Err("the file has no settings; `mailrook config unset` removes them".to_owned()),
         false => Ok(settings),

@@ -100,9 +100,7 @@ impl Identity {
     /// Parses a key file: one secret key per line; comments and empty lines are ignored.
     pub fn parse(text: &str) -> Result<Identity, KeyError> {
         let mut keys = Vec::new();
-        // Windows editors add a byte order mark.
-        let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
-        for line in text.lines().map(|line| line.trim_matches(is_blank)) {
+        for line in text.lines().map(str::trim) {
             if !line.is_empty() && !line.starts_with('#') {
                 keys.push(from_bech32(IDENTITY_PREFIX, line).ok_or(KeyError::Identity)?);
             }

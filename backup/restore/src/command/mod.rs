@@ -19,11 +19,7 @@ mod terminal;
 mod trial_restore;
 mod verify;
 
-use std::{
-    fs,
-    io::{self, Read},
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use mailrook_admin_cli::{CliError, Context, deleted_mail, point_in_time};
@@ -180,13 +176,8 @@ impl SourceArguments {
 
 /// Reads a secret key from a file, or from standard input for `-`.
 fn read_identity(path: &Path) -> Result<Identity, CliError> {
-    let mut text = Zeroizing::new(String::new());
-    let read = match path.to_str() {
-        Some("-") => io::stdin().take(KEY_FILE_BYTES_MAX).read_to_string(&mut text),
-        _ => fs::File::open(path)
-            .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text)),
-    };
-    read.map_err(|error| {
+    let read = mailrook_net::read_text_file(path, KEY_FILE_BYTES_MAX);
+    let text = read.map(Zeroizing::new).map_err(|error| {
         CliError::Refused(format!("cannot read the key in {}: {error}", path.display()))
     })?;
     Identity::parse(&text).map_err(|error| CliError::Refused(error.to_string()))

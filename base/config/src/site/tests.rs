@@ -64,7 +64,7 @@ fn every_site_setting_is_stored_and_read_back() {
 fn adopting_the_whole_example_changes_nothing() {
     let uncomment = |line: &'static str| line.strip_prefix('#').filter(|it| !it.starts_with(' '));
     let lines = EXAMPLE.lines().map(|line| uncomment(line).unwrap_or(line));
-    let file = source(&format!("\u{feff}{}", Vec::from_iter(lines).join("\r\n")), &[]);
+    let file = source(&Vec::from_iter(lines).join("\r\n"), &[]);
     let none = SiteSettings::default();
     let adoption = file.adopt(&none).unwrap();
     assert!(adoption.removed.len() > 50 && adoption.conflicts.is_empty());

@@ -4,7 +4,7 @@ use std::{collections::HashMap, path::Path};
 
 use crate::{
     Note, NoteKind,
-    config_dir::{ConfigDir, NOT_UTF8, Setting, read_text},
+    config_dir::{ConfigDir, Setting, read_text},
     plan::Plan,
 };
 
@@ -119,10 +119,6 @@ impl<'a> MainCf<'a> {
         let has_aliases = list.name.ends_with("alias_maps");
         let mut firsts: HashMap<String, Setting> = HashMap::new();
         entries.retain(|entry| {
-            if entry.name.contains(char::REPLACEMENT_CHARACTER) {
-                plan.leave_out(entry, NOT_UTF8);
-                return false;
-            }
             let Some(first) = firsts.get(&entry.name.to_lowercase()) else {
                 firsts.insert(entry.name.to_lowercase(), entry.clone());
                 return true;

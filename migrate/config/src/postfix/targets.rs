@@ -9,7 +9,7 @@ use mailrook_types::{Address, Domain};
 
 use super::{address_list, main_cf::logical_lines};
 use crate::{
-    config_dir::{ConfigDir, NOT_UTF8, Setting},
+    config_dir::{ConfigDir, Setting},
     plan::Plan,
 };
 
@@ -90,9 +90,6 @@ impl TargetResolver<'_> {
         item: &str,
         expansion: &mut Expansion<'_>,
     ) -> Result<Vec<Address>, String> {
-        if item.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(NOT_UTF8.to_owned());
-        }
         let unquoted = item.trim_matches('"');
         if unquoted.starts_with(['|', '/']) {
             return Err("delivery to a command or file has no equivalent".to_owned());

@@ -21,7 +21,7 @@ const ED25519_SEED_LEN: usize = 32;
 const KEY_LEN_MAX: usize = 5_000;
 
 const NO_KEY: &str =
-    "expected an RSA or Ed25519 private key, in PEM, DER or Base64; RSA needs 2048 to 4096 bits";
+    "expected an RSA or Ed25519 private key, in PEM or Base64; RSA needs 2048 to 4096 bits";
 
 const UNUSABLE_RSA_KEY: &str = "signing with RSA needs a key of 2048, 3072 or 4096 bits and an \
     exponent of at least 65537; publish the keys that `mailrook domain dns` shows instead";
@@ -65,7 +65,7 @@ pub(super) fn parse_ed25519(octets: &[u8]) -> Option<Ed25519KeyPair> {
     })
 }
 
-/// Decodes the Base64 of the key, which may have been copied out of JSON, YAML or a database.
+/// Decodes the Base64 of the key, which need not be in strict PEM.
 fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, &'static str> {
     if text.contains("BEGIN ENCRYPTED") || text.contains(",ENCRYPTED") {
         return Err("it has a passphrase; remove that with `openssl pkey -in FILE`");
@@ -78,10 +78,7 @@ fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, &'static str> {
         _ => return Err("the file has several private keys; import each with its own selector"),
     };
     let mut base64 = Zeroizing::new(String::with_capacity(body.len()));
-    let is_filler = |c: &char| c.is_whitespace() || "\u{feff}\"'=\\".contains(*c);
-    for line in body.split("\\n").flat_map(|line| line.split("\\r")) {
-        base64.extend(line.chars().filter(|c| !is_filler(c)));
-    }
+    base64.extend(body.chars().filter(|c| !c.is_whitespace() && *c != '='));
     let octets = STANDARD_NO_PAD.decode(base64.as_bytes()).ok().map(Zeroizing::new);
     octets.filter(|octets| octets.len() <= KEY_LEN_MAX).ok_or(NO_KEY)
 }
@@ -129,8 +126,8 @@ mod tests {
             (format!("{rspamd}\n"), ed25519.as_slice()),
             (pem("PRIVATE KEY", &ed25519), ed25519.as_slice()),
         ] {
-            for line_end in ["\n", "\r\n", "\n    ", "", "\\r\\n"] {
-                let saved = format!("\u{feff}{}", text.replace('\n', line_end));
+            for line_end in ["\n", "\r\n", "\n    ", ""] {
+                let saved = text.replace('\n', line_end);
                 assert_eq!(parse(&saved).unwrap().1.as_slice(), expected, "{saved}");
             }
         }
