@@ -22,7 +22,7 @@ use mailrook_store_api::{
     meta::{NodeRecord, SETTING_RESTORED_IN_PARTS, meta_command, meta_query},
 };
 use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken, LinkRoute};
-use mailrook_types::{Feature, NodeId, Timestamp};
+use mailrook_types::{NodeId, Timestamp};
 use murder_proxy_sessions::ClientDrain;
 
 use crate::{
@@ -133,7 +133,6 @@ impl ClusterAdministration {
             )));
         }
         let view = self.view().await?;
-        Feature::LostNodes.require(view.settings.feature_level)?;
         let members = view.nodes.iter().filter(|node| node.is_member());
         let record = find_node(members, |node| &node.name, name)?;
         let (mut remaining, reached_by) = (view.clone(), self.reached_by(record.id));
@@ -174,9 +173,7 @@ impl ClusterAdministration {
     }
 
     async fn begin_rotation(&self) -> Result<(), AdminError> {
-        let level = self.view().await?.settings.feature_level;
-        Feature::CaRotation.require(level)?;
-        match begin_ca_rotation(&*self.directory, self.node.cluster_id(), level).await {
+        match begin_ca_rotation(&*self.directory, self.node.cluster_id()).await {
             Err(StoreError::Unacceptable(why)) => Err(AdminError::Refused(why)),
             other => Ok(other?),
         }
@@ -204,10 +201,8 @@ impl ClusterAdministration {
             node.clock_ahead_ms = self.introductions.clock_offset_ms(NodeId(node.id));
         }
         self.add_client_drains(&mut status).await?;
-        if view.settings.feature_level >= Feature::SlotMoves.level() {
-            let slots = describe_slot_moves(&*self.looking, &view.shards_with_accounts).await?;
-            status.healing.extend(slots);
-        }
+        let slots = describe_slot_moves(&*self.looking, &view.shards_with_accounts).await?;
+        status.healing.extend(slots);
         Ok(status)
     }
 

@@ -22,12 +22,12 @@ use mailrook_mailbox::{
     limits::UNREFERENCED_BODY_RETENTION_LOW_DISK as BODY_RETENTION,
 };
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, StoreError,
-    meta::{AccountMove, AccountMoveState, meta_list, meta_query},
+    DirectoryCalls,
+    meta::{AccountMove, AccountMoveState, meta_list},
 };
 use mailrook_store_client::StoreClient;
 use mailrook_transport::NODE_STOPPING;
-use mailrook_types::{Feature, NodeId, ShardId, Timestamp};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::LocalNode;
@@ -262,7 +262,7 @@ async fn erase_deleted_unboxed(
     let id = getrandom::u64().map_err(|error| AdminError::Internal(error.to_string()))?;
 
     // Before the survey: a copy that is dropped after it is not erased.
-    let moved = match pending_moves(&store.looking).await {
+    let moved = match store.looking.list(meta_list::account_moves(true)).all().await {
         Ok(moves) => move_gaps(&moves),
         Err(error) => vec![ErasureGap {
             node: None,
@@ -298,14 +298,6 @@ async fn erase_deleted_unboxed(
         report.remaining.extend(gaps);
     }
     Ok(report)
-}
-
-async fn pending_moves(directory: &dyn AccountDirectory) -> Result<Vec<AccountMove>, StoreError> {
-    let settings = directory.read(meta_query::cluster_settings()).await?;
-    if settings.feature_level < Feature::AccountMoves.level() {
-        return Ok(Vec::new());
-    }
-    directory.list(meta_list::account_moves(true)).all().await
 }
 
 /// Reports the shards that hold a second copy of an account because of a move. Deletions do not

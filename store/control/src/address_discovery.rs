@@ -11,7 +11,7 @@ use mailrook_cluster::{REPEATED_WARNING_INTERVAL, simulation::run_blocking};
 use mailrook_pacing::LogLimiter;
 use mailrook_supervisor::supervise;
 use mailrook_transport::{AddressCache, ClusterNetwork, LinkState, PeerStatus, TlsNetwork};
-use mailrook_types::{Feature, NodeId};
+use mailrook_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{control_call, files, member_list::MemberList, resolved_addresses};
@@ -159,8 +159,7 @@ impl AddressDiscovery {
     }
 
     async fn ask(&self, informant: Option<NodeId>, lost: &[PeerStatus]) {
-        let is_known = self.member_list.feature_level() >= Feature::AddressExchange.level();
-        let Some(informant) = informant.filter(|_| is_known) else {
+        let Some(informant) = informant else {
             return;
         };
         let lost = lost.iter().map(|peer| peer.node).collect();

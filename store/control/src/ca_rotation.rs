@@ -15,7 +15,7 @@ use futures::future::join_all;
 use mailrook_meta::{CaKeyPair, ClusterTrust, PrivateKeyPem, meta_command, meta_query};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_transport::{ClusterCa, ClusterNetwork};
-use mailrook_types::{Feature, NodeId, Timestamp};
+use mailrook_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
@@ -88,7 +88,7 @@ pub(crate) fn to_ca_key_pair(ca: &ClusterCa) -> CaKeyPair {
     CaKeyPair { key: PrivateKeyPem::new(key), certificate }
 }
 
-/// Starts a rotation to a new CA, in a cluster at the feature level `level`.
+/// Starts a rotation to a new CA.
 ///
 /// # Errors
 /// Fails if the meta group is unreachable or refuses, for example because a rotation is already in
@@ -96,9 +96,7 @@ pub(crate) fn to_ca_key_pair(ca: &ClusterCa) -> CaKeyPair {
 pub async fn begin_ca_rotation(
     directory: &dyn AccountDirectory,
     cluster: u128,
-    level: u32,
 ) -> Result<(), StoreError> {
-    check_join_tokens(directory, level, Timestamp::now()).await?;
     let Some(trust) = cluster_trust(directory).await? else {
         return Err(StoreError::Unavailable(
             "the cluster is still being created; try again in a few seconds".to_owned(),
@@ -111,29 +109,8 @@ pub async fn begin_ca_rotation(
     begun.map(drop).map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))
 }
 
-/// Refuses a rotation that a join token would survive: its holder could get a new certificate.
-async fn check_join_tokens(
-    directory: &dyn AccountDirectory,
-    level: u32,
-    now: Timestamp,
-) -> Result<(), StoreError> {
-    let Err(disabled) = Feature::JoinTokenRevocation.require(level) else {
-        return Ok(());
-    };
-    let mut expiries = directory.read(meta_query::join_token_expiries()).await?;
-    match expiries.pop().filter(|last| *last > now) {
-        Some(last) => Err(StoreError::Unacceptable(format!(
-            "a join token is unused, and {disabled}, or wait until the token expires at {}",
-            last.rfc3339()
-        ))),
-        None => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use mailrook_store_memory::MemoryCluster;
-
     use super::*;
 
     fn status_of(trusted: &[&ClusterCa], issuer: &ClusterCa) -> Option<NodeCredentialStatus> {
@@ -168,18 +145,5 @@ mod tests {
         trust.successor = None;
         statuses.insert(NodeId(1), status_of(&[&old, &new], &new));
         assert_eq!(members_awaited(&trust, &statuses), [NodeId(2), NodeId(3)]);
-    }
-
-    #[tokio::test]
-    async fn rotation_is_refused_while_a_join_token_would_survive_it() {
-        let directory: &dyn AccountDirectory = &MemoryCluster::new();
-        let now = Timestamp::now();
-        let expires = now.saturating_add(Duration::from_secs(3600));
-        let add = meta_command::add_join_token([1; 32], expires);
-        directory.write(add).await.unwrap().unwrap();
-        let error = begin_ca_rotation(directory, 7, 14).await.unwrap_err();
-        assert!(error.to_string().contains("cluster upgrade"), "{error}");
-        check_join_tokens(directory, 15, now).await.unwrap();
-        check_join_tokens(directory, 14, expires).await.unwrap();
     }
 }

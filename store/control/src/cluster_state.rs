@@ -17,7 +17,7 @@ use mailrook_placement::{
 };
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{Feature, NodeId, SHARDS_MAX, ShardId};
+use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
 use tokio::time::Instant;
 
 use crate::{control_call, member_list_digest::MemberListDigest, node_report::NodeReport};
@@ -262,8 +262,7 @@ async fn collect_cluster_state(
     let announced = shards.into_iter().map(|(shard, _)| shard).collect();
     let present = nodes.iter().filter(|record| record.is_member());
     let members = announces_members.then(|| MemberListDigest::new(settings.feature_level, &nodes));
-    let has_usage = settings.feature_level >= Feature::PlacementByBytes.level();
-    let fetched = present.map(|record| report(record, node, network, members, has_usage));
+    let fetched = present.map(|record| report(record, node, network, members));
     let reports: BTreeMap<NodeId, NodeReport> =
         join_all(fetched).await.into_iter().flatten().collect();
     Ok(ClusterState::new(settings, nodes, reports, records, announced))
@@ -300,21 +299,14 @@ async fn report(
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
     members: Option<MemberListDigest>,
-    has_usage: bool,
 ) -> Option<(NodeId, NodeReport)> {
     let id = record.id;
     if id == node.node_id() {
-        let mut report = NodeReport::from_node(node);
-        report.disk_usage.take_if(|_| !has_usage);
-        return Some((id, report));
+        return Some((id, NodeReport::from_node(node)));
     }
     let deadline = Instant::now() + REPORT_MAX;
-    let ((report, health, repairs, is_in_leader_backoff), disk_usage) = match has_usage {
-        true => {
-            control_call::report_with_usage(members).send(&**network, id, deadline).await.ok()?
-        }
-        false => (control_call::report(members).send(&**network, id, deadline).await.ok()?, None),
-    };
+    let ((report, health, repairs, is_in_leader_backoff), disk_usage) =
+        control_call::report_with_usage(members).send(&**network, id, deadline).await.ok()?;
     let health = health.map(|health| NodeHealth { is_in_leader_backoff, ..health });
     Some((id, NodeReport { health, repairs, disk_usage, ..report }))
 }
@@ -358,7 +350,7 @@ fn groups(
 
 #[cfg(test)]
 mod tests {
-    use mailrook_meta::{FeatureLevels, StorelessNodeRoles};
+    use mailrook_meta::StorelessNodeRoles;
     use mailrook_placement::{PlacementAction, node_loss_impacts, plan, under_replicated_groups};
     use mailrook_types::Timestamp;
 
@@ -395,7 +387,7 @@ mod tests {
 
     /// Nodes 1 to 3 have a store, 1 leads shard 1 as its only voter, and two nodes have none.
     fn with_fronts() -> ClusterState {
-        let levels = FeatureLevels { lowest: 1, highest: Feature::StorelessNodes.level() };
+        let levels = crate::FEATURE_LEVELS;
         let roles = StorelessNodeRoles { front: true, proxy: true };
         let node = |id: u64| NodeRecord {
             id: NodeId(id),

@@ -40,12 +40,7 @@ pub(crate) enum ControlCallError {
 /// A node's report, health and repairs, and whether it is in leader backoff.
 type ReportReply = (NodeReport, Option<NodeHealth>, Vec<ReplicaRepair>, bool);
 
-/// Requests a node's report. The controller also announces its `members`.
-pub(crate) fn report(members: Option<MemberListDigest>) -> ControlCall<ReportReply> {
-    ControlCall::new(ControlRequest::ReportWithBackoff(members))
-}
-
-/// Like [`report`], and also requests the node's disk usage.
+/// Requests a node's report and its disk usage. The controller also announces its `members`.
 pub(crate) fn report_with_usage(
     members: Option<MemberListDigest>,
 ) -> ControlCall<(ReportReply, Option<DiskUsage>)> {

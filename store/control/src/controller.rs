@@ -164,7 +164,6 @@ impl RunningController {
             let Some(node) = self.context.node.upgrade() else {
                 return;
             };
-            node.record_feature_level(self.context.member_list.feature_level());
             self.keep_registered(&node).await;
             if leads_meta_group(&node) {
                 let own = Weak::clone(&self.context.node);

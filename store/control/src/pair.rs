@@ -13,8 +13,7 @@ use crate::{
     wire::ControlRequest,
 };
 
-/// Setting with the primary's node id, in decimal. It is written only from
-/// [`Feature::Standby`](mailrook_types::Feature::Standby).
+/// Setting with the primary's node id, in decimal.
 pub const SETTING_PRIMARY: &str = "primary-node";
 
 /// Reads the primary; `None` if the cluster has none.

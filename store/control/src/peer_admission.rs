@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use mailrook_cluster::{DamagedNode, Node, simulation};
 use mailrook_kv::{decode, encode};
 use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
-use mailrook_types::{Feature, NodeId, Timestamp, millis};
+use mailrook_types::{NodeId, Timestamp, millis};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ enum Introduction {
         wall_ms: i64,
     },
     /// Extended format, sent only while the node is ignoring a clock jump or has an unconfirmed
-    /// one. Requires [`Feature::TimeRewind`].
+    /// one.
     V2 {
         generation: u64,
         /// The node's wall-clock time, excluding the ignored jump.
@@ -47,7 +47,7 @@ enum Introduction {
 #[derive(Serialize, Deserialize)]
 enum StartInfo {
     V1(NodeStart),
-    /// Sent only after a node of a pair was declared lost, which needs [`Feature::Standby`].
+    /// Sent only after a node of a pair was declared lost.
     V2(NodeStart, PairStanding),
 }
 
@@ -207,9 +207,7 @@ impl PeerAdmission {
             (self.clock_offset_ms(node)).is_some_and(|ms| ms.saturating_abs() <= millis(tolerance))
         };
         let confirming = (others.iter()).filter(|(node, is_steady)| **is_steady && agrees(**node));
-        // Below this level, nodes do not report clock jumps.
-        self.member_list.feature_level() >= Feature::TimeRewind.level()
-            && 2 * confirming.count() > others.len()
+        2 * confirming.count() > others.len()
     }
 
     /// Records a peer's clock, and updates the offset that aligns log timestamps with the majority
@@ -261,8 +259,7 @@ impl HandshakePolicy for PeerAdmission {
         let ignored_jump_ms = self.local_node.get().map_or(0, LocalNode::ignored_jump_ms);
         let has_unconfirmed_jump =
             (self.local_node.get()).is_some_and(LocalNode::has_unconfirmed_jump);
-        let has_jumped = (ignored_jump_ms != 0 || has_unconfirmed_jump)
-            && self.member_list.feature_level() >= Feature::TimeRewind.level();
+        let has_jumped = ignored_jump_ms != 0 || has_unconfirmed_jump;
         encode(&match has_jumped {
             false => Introduction::V1 { generation, wall_ms },
             true => Introduction::V2 { generation, wall_ms, ignored_jump_ms, has_unconfirmed_jump },
@@ -401,7 +398,7 @@ mod tests {
     use mailrook_meta::{FeatureLevels, NodeRecord, NodeState, StorelessNodeRoles};
     use mailrook_store_client::state_machine_factory;
     use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
-    use mailrook_types::{Feature, NodeId, Timestamp, feature::LEVEL_FROZEN};
+    use mailrook_types::{NodeId, Timestamp, feature::LEVEL_FROZEN};
 
     use super::{Introduction, PeerAdmission, encode};
     use crate::member_list::MemberList;
@@ -414,7 +411,7 @@ mod tests {
             zone: String::new(),
             state,
             joined: Timestamp(0),
-            levels: FeatureLevels { lowest: 1, highest: Feature::StorelessNodes.level() },
+            levels: FeatureLevels { lowest: 1, highest: 7 },
         }
     }
 

@@ -28,8 +28,6 @@ pub(crate) struct PlacementExecutor {
     pub(crate) control_service: Arc<ControlService>,
     /// State of the group at the time of planning.
     pub(crate) group: Option<ReportedGroup>,
-    /// True if all nodes support [`ControlRequest::RemoveReplica`].
-    pub(crate) can_remove_replicas: bool,
 }
 
 /// Reason why a placement step failed. The controller replans in every case.
@@ -138,8 +136,7 @@ impl PlacementExecutor {
             let mut members = status.voters.iter().chain(&status.learners);
             !status.changing && members.all(|member| *member != node.0)
         });
-        let reached = status.map(CommitPosition::from);
-        let request = match reached.filter(|_| self.can_remove_replicas) {
+        let request = match status.map(CommitPosition::from) {
             Some(reached) => ControlRequest::RemoveReplica(shard, reached),
             None => ControlRequest::DropReplica(shard),
         };

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use mailrook_cluster::Node;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{Feature, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 
 use crate::{
     cluster_state::{ClusterState, fetch_cluster_state},
@@ -66,10 +66,6 @@ pub async fn compare_replicas(
 ) -> Result<(ReplicaComparison, ReplicaChecks), StoreError> {
     let stored = compare_in_form(directory, shard, ChunkForm::Stored, node, network).await?;
     if stored.0 != ReplicaComparison::Differ {
-        return Ok(stored);
-    }
-    let view = fetch_cluster_state(directory, node, network).await?;
-    if view.settings.feature_level < Feature::ContentDigests.level() {
         return Ok(stored);
     }
     let decoded = compare_in_form(directory, shard, ChunkForm::Decoded, node, network).await?;

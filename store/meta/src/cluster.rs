@@ -71,7 +71,7 @@ impl ClusterSettings {
     ///
     /// # Errors
     /// The feature level is too low.
-    pub fn check_storeless_nodes(&self) -> Result<(), MetaRefusal> {
+    pub(crate) fn check_storeless_nodes(&self) -> Result<(), MetaRefusal> {
         if self.feature_level >= Feature::StorelessNodes.level() {
             return Ok(());
         }

@@ -40,10 +40,7 @@ mod unfreed_mail;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Weak, atomic::AtomicBool},
     thread::JoinHandle,
     time::Duration,
 };
@@ -52,7 +49,7 @@ use futures::future::BoxFuture;
 use mailrook_admin_types::metrics::CacheStats;
 use mailrook_kv::StateMachine;
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{Feature, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 use parking_lot::{Mutex, RwLock};
 use tokio::{runtime::Runtime, task::JoinHandle as Task};
 
@@ -279,16 +276,6 @@ impl Node {
     /// Returns the time according to the majority of nodes, and any jumps in the local clock.
     pub fn clock_status(&self) -> ClockStatus {
         self.inner.clock.status(self.inner.clock_correction.get())
-    }
-
-    /// Records a feature level that the cluster has reached.
-    pub fn record_feature_level(&self, level: u32) {
-        let is_allowed = level >= Feature::LostBodies.level();
-        (self.inner.snapshots.allows_lost_bodies).store(is_allowed, Ordering::Relaxed);
-        let is_allowed = level >= Feature::PlacementByBytes.level();
-        (self.inner.snapshots.announces_rebuilds).store(is_allowed, Ordering::Relaxed);
-        let is_allowed = level >= Feature::SharedTermChecks.level();
-        self.inner.term_check.shares_requests.store(is_allowed, Ordering::Relaxed);
     }
 
     /// Sets the offset between the clock of the majority of nodes and the local clock, in

@@ -94,11 +94,6 @@ impl ControlService {
         }
         let context = self.context()?;
         context.member_list.check_release(&request.node.name, request.node.levels.highest)?;
-        if request.front.is_some() {
-            // Older versions cannot apply this command.
-            let settings = cluster_state::cluster_settings(&*context.directory).await?;
-            settings.check_storeless_nodes()?;
-        }
         let cluster = self.node()?.cluster_id();
         let ca = self.cluster_ca().await?;
         let id = request.node.id;
@@ -211,8 +206,7 @@ mod tests {
     };
 
     use mailrook_meta::{
-        ClusterSettings, FeatureLevels, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-        NodeDescription, StorelessNodeRoles,
+        FeatureLevels, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeDescription,
     };
     use mailrook_store_api::{AccountDirectory, StoreFuture};
     use mailrook_store_memory::MemoryCluster;
@@ -229,7 +223,7 @@ mod tests {
         recovered_groups::QuorumRecoveredGroups,
     };
 
-    /// Directory of a cluster at the first feature level, which counts its changes.
+    /// Directory that counts its changes.
     struct Counted {
         inner: MemoryCluster,
         commands: AtomicUsize,
@@ -242,10 +236,6 @@ mod tests {
         }
 
         fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-            if matches!(query, MetaQuery::ClusterSettings) {
-                let first = MetaAnswer::ClusterSettings(ClusterSettings::default());
-                return async { Ok(first) }.boxed();
-            }
             self.inner.query(query)
         }
     }
@@ -310,14 +300,6 @@ mod tests {
         outdated.node.levels = FeatureLevels { lowest: 1, highest: LEVEL_FROZEN - 1 };
         let cause = service.admit_node(other, outdated).await.unwrap_err();
         assert!(cause.to_string().starts_with("mail2 runs a release older than"), "{cause}");
-        // Commands above the cluster's level are not written.
-        let front = Some(StorelessNodeRoles { front: true, proxy: true });
-        let without_store = JoinRequest { front, ..request([1; 16]) };
-        let cause = service.admit_node(other, without_store).await.unwrap_err();
-        assert!(
-            cause.to_string().starts_with("nodes without the store role need feature level 7"),
-            "{cause}"
-        );
         assert_eq!(directory.commands.load(Ordering::SeqCst), 0);
     }
 }

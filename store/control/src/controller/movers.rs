@@ -9,7 +9,7 @@ use std::{
 use mailrook_meta::{MOVES_PER_COMMAND_MAX, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_supervisor::catch_panic;
-use mailrook_types::{Feature, ShardId};
+use mailrook_types::ShardId;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{
@@ -55,9 +55,7 @@ impl Movers {
     /// Starts a task that moves table slots to shards with too few of them.
     pub(super) fn balance_slots(&mut self, context: &ClusterController, cluster: &ClusterState) {
         while self.slot_movers.try_join_next().is_some() {}
-        if !self.slot_movers.is_empty()
-            || cluster.settings.feature_level < Feature::SlotMoves.level()
-        {
+        if !self.slot_movers.is_empty() {
             return;
         }
         let mover = SlotMover {
@@ -95,9 +93,6 @@ impl Movers {
             self.moves_in_flight.clear();
         }
         self.postponed_moves.retain(|_, until| *until > Instant::now());
-        if cluster.settings.feature_level < Feature::AccountMoves.level() {
-            return Ok(());
-        }
         self.update_throttle(context).await?;
         let mover = Arc::new(AccountMover {
             directory: Arc::clone(&context.directory),

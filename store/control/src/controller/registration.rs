@@ -48,14 +48,7 @@ impl ClusterController {
         let Some(roles) = member.front else {
             return self.directory.write(meta_command::announce_node(node)).await;
         };
-        // Older versions cannot apply this command.
-        let settings = cluster_state::cluster_settings(&*self.directory).await?;
-        match settings.check_storeless_nodes() {
-            Ok(()) => {
-                self.directory.write(meta_command::announce_storeless_node(node, roles)).await
-            }
-            Err(refusal) => Ok(Err(refusal)),
-        }
+        self.directory.write(meta_command::announce_storeless_node(node, roles)).await
     }
 
     async fn upload_first_ca(&self) -> Result<(), StoreError> {

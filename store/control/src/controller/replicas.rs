@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use mailrook_placement::{PlacementAction, PlannedAction};
 use mailrook_supervisor::catch_panic;
 use mailrook_transport::NodeName;
-use mailrook_types::{Feature, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -197,7 +197,6 @@ fn placement_executor(
         network: Arc::clone(&context.network),
         control_service: Arc::clone(&context.control_service),
         group: group.cloned(),
-        can_remove_replicas: cluster.settings.feature_level >= Feature::ReplicaRemoval.level(),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The calls that take `after` return one page; [`meta_list`](crate::meta_list) reads all pages.
 
-use mailrook_types::{AccountId, Address, Domain, NodeId, ShardId, Timestamp, calls};
+use mailrook_types::{AccountId, Address, Domain, NodeId, ShardId, calls};
 
 use crate::{
     AccountAliases, AccountMove, AccountRecord, AliasRecord, BackendRecord, ClusterCaRecord,
@@ -126,12 +126,6 @@ calls! {
     pub fn slot_move() -> Option<Box<SlotMove>> {
         MetaQuery::SlotMove;
         MetaAnswer::SlotMove(record) => record,
-    }
-
-    /// Reads the expiry of each unused join token, in ascending order.
-    pub fn join_token_expiries() -> Vec<Timestamp> {
-        MetaQuery::JoinTokens;
-        MetaAnswer::JoinTokens(expiries) => expiries,
     }
 
     /// Checks whether a token admits a node, or has already admitted it.

@@ -38,14 +38,7 @@ calls! {
         RaftResponse::Appended(result) => result,
     }
 
-    /// Asks whether the replica is still in the term of the leader with this vote.
-    pub(super) fn confirm_term(shard: ShardId, vote: &Vote) -> bool {
-        wire::encode_request(shard, &RaftRequest::ConfirmTerm(vote.into()));
-        RaftResponse::TermConfirmed(is_confirmed) => is_confirmed,
-        RaftResponse::StaleSender { .. } => false,
-    }
-
-    /// Asks the same of a node's replicas of several shards.
+    /// Asks whether a node's replica of each shard is still in the term of the leader with that vote.
     pub(super) fn confirm_terms(votes: Vec<(u32, WireVote)>) -> Vec<Option<bool>> {
         wire::encode_request(ShardId::META, &RaftRequest::ConfirmTerms(votes));
         RaftResponse::TermsConfirmed(results) => results,

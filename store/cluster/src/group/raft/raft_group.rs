@@ -147,7 +147,6 @@ pub(crate) struct RaftGroup {
     /// Completion time of the last successful catch-up.
     pub(super) caught_up_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     pub(super) catch_up_traffic: Arc<CatchUpTraffic>,
-    pub(super) allows_lost_bodies: Arc<AtomicBool>,
     pub(super) reserve: Arc<DiskReserve>,
     pub(super) state_machine: Arc<dyn StateMachine>,
     pub(super) clock: LogClock,
@@ -363,7 +362,6 @@ impl RaftGroup {
             catch_up_ran_out_at: parking_lot::Mutex::default(),
             caught_up_at: parking_lot::Mutex::default(),
             catch_up_traffic: Arc::clone(&options.snapshots.traffic),
-            allows_lost_bodies: Arc::clone(&options.snapshots.allows_lost_bodies),
             reserve: Arc::clone(&options.reserve),
             state_machine: Arc::clone(&options.state_machine),
             admission: AdmissionControl::new(progress),

@@ -198,9 +198,7 @@ impl ReadBarrier {
             return false;
         };
         let configs = members.membership().get_joint_config();
-        // Unless requests are shared, each caller would cost one.
-        self.term_check.shares_requests.load(Ordering::Relaxed)
-            && self.term_check.try_confirm(self.shard, vote, configs).await
+        self.term_check.try_confirm(self.shard, vote, configs).await
             && self.replica_state.leader_vote() == Some(vote)
             && self.replica_state.check_running().is_ok()
     }

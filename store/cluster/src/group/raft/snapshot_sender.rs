@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -45,10 +45,6 @@ pub(crate) struct SnapshotSender {
     next_checkpoint: Arc<AtomicU64>,
     refusals: Arc<Mutex<Refusals>>,
     pub(crate) traffic: Arc<CatchUpTraffic>,
-    /// True once the feature level allows placeholders for lost bodies.
-    pub(crate) allows_lost_bodies: Arc<AtomicBool>,
-    /// True once the feature level allows telling a replica that it is being rebuilt.
-    pub(crate) announces_rebuilds: Arc<AtomicBool>,
     pub(crate) log_pins: LogPins,
     pub(super) backlogs: ReplicationBacklogs,
 }
@@ -112,8 +108,6 @@ impl SnapshotSender {
             next_checkpoint: Arc::default(),
             refusals: Arc::default(),
             traffic: Arc::new(CatchUpTraffic::new(bytes_per_second)),
-            allows_lost_bodies: Arc::default(),
-            announces_rebuilds: Arc::default(),
             log_pins: LogPins::default(),
             backlogs: ReplicationBacklogs::default(),
         }

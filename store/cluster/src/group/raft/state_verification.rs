@@ -3,10 +3,7 @@
 //! A sole replica keeps serving its intact data despite damage. A transfer passes over damaged bodies,
 //! but would fail at any other damage, so no replica is added until all records are readable.
 
-use std::{
-    ops::ControlFlow,
-    sync::{Arc, atomic::Ordering},
-};
+use std::{ops::ControlFlow, sync::Arc};
 
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use tokio::sync::OwnedMutexGuard;
@@ -38,13 +35,12 @@ impl StateVerification {
         &mut self,
         state: &GroupStateStore,
         replica_state: &ReplicaState,
-        allows_lost_bodies: bool,
     ) -> Result<(), KvError> {
         let mut read = Ok(());
         state.visit(&mut |snapshot| read = self.resume_in_snapshot(snapshot, replica_state))?;
         match (read, KeySpace::ALL.get(self.spaces_done)) {
             // Bodies come last. A transfer needs only that their files open.
-            (Err(KvError::Damaged(cause)), Some(KeySpace::Body)) if allows_lost_bodies => {
+            (Err(KvError::Damaged(cause)), Some(KeySpace::Body)) => {
                 let folder = state.checkpoint_folder("verification");
                 state.checkpoint(&folder)?;
                 drop(TemporaryCheckpoint { folder });
@@ -89,10 +85,9 @@ impl RaftGroup {
         mut verification: OwnedMutexGuard<StateVerification>,
     ) -> Result<OwnedMutexGuard<StateVerification>, GroupError> {
         let (state, replica_state) = (Arc::clone(&self.state), Arc::clone(&self.replica_state));
-        let allows_lost_bodies = self.allows_lost_bodies.load(Ordering::Relaxed);
         // The read continues even if the caller gives up.
         let read = run_blocking(move || {
-            let read = verification.resume(&state, &replica_state, allows_lost_bodies);
+            let read = verification.resume(&state, &replica_state);
             (read, verification)
         });
         let refused = |cause: String| GroupError::Refused { cause };

@@ -6,10 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
@@ -61,8 +58,6 @@ impl TermConfirmation {
 /// Asks voters whether they still follow this node. All groups of a node share it.
 pub(crate) struct TermCheck {
     network: Arc<dyn ClusterNetwork>,
-    /// True once the feature level allows one request for several groups.
-    pub(crate) shares_requests: Arc<AtomicBool>,
     queues: Mutex<BTreeMap<u64, mpsc::UnboundedSender<QueuedCheck>>>,
     /// Voters to ask first, and until when. It affects only the timing of requests.
     pub(super) fastest: Mutex<Option<(BTreeSet<u64>, Instant)>>,
@@ -72,8 +67,8 @@ type QueuedCheck = (ShardId, Vote, oneshot::Sender<Option<bool>>);
 
 impl TermCheck {
     pub(crate) fn new(network: Arc<dyn ClusterNetwork>) -> Arc<TermCheck> {
-        let (shares_requests, queues, fastest) = Default::default();
-        Arc::new(TermCheck { network, shares_requests, queues, fastest })
+        let (queues, fastest) = Default::default();
+        Arc::new(TermCheck { network, queues, fastest })
     }
 
     /// Waits until a majority of each of `configs` has confirmed `vote`, this node's current one. A
@@ -165,8 +160,7 @@ impl TermCheck {
         let mut queues = self.queues.lock();
         if queues.get(&voter).is_none_or(mpsc::UnboundedSender::is_closed) {
             let (queue, checks) = mpsc::unbounded_channel();
-            let (network, shares) = (Arc::clone(&self.network), Arc::clone(&self.shares_requests));
-            tokio::spawn(send_batches(network, NodeId(voter), shares, checks));
+            tokio::spawn(send_batches(Arc::clone(&self.network), NodeId(voter), checks));
             queues.insert(voter, queue);
         }
         // An error means that the runtime has shut down.
@@ -179,7 +173,6 @@ impl TermCheck {
 async fn send_batches(
     network: Arc<dyn ClusterNetwork>,
     to: NodeId,
-    shares_requests: Arc<AtomicBool>,
     mut queue: mpsc::UnboundedReceiver<QueuedCheck>,
 ) {
     let mut requests = FuturesUnordered::new();
@@ -203,25 +196,16 @@ async fn send_batches(
         checks.retain(|(_, _, result)| !result.is_closed());
         if !checks.is_empty() {
             delay.as_mut().reset(Instant::now() + BATCH_DELAY);
-            requests.push(send(&*network, to, shares_requests.load(Ordering::Relaxed), checks));
+            requests.push(send(&*network, to, checks));
         }
     }
 }
 
-async fn send(network: &dyn ClusterNetwork, to: NodeId, is_shared: bool, checks: Vec<QueuedCheck>) {
+async fn send(network: &dyn ClusterNetwork, to: NodeId, checks: Vec<QueuedCheck>) {
     let deadline = Instant::now() + BARRIER_TIMEOUT;
-    let results = if is_shared {
-        let votes = checks.iter().map(|(shard, vote, _)| (shard.0, WireVote::from(vote)));
-        let call = peer_calls::confirm_terms(votes.collect());
-        peer_calls::send(network, to, call, deadline).await.unwrap_or_default()
-    } else {
-        let mut calls = Vec::new();
-        for (shard, vote, _) in &checks {
-            let call = peer_calls::confirm_term(*shard, vote);
-            calls.push(peer_calls::send(network, to, call, deadline));
-        }
-        join_all(calls).await
-    };
+    let votes = checks.iter().map(|(shard, vote, _)| (shard.0, WireVote::from(vote)));
+    let call = peer_calls::confirm_terms(votes.collect());
+    let results = peer_calls::send(network, to, call, deadline).await.unwrap_or_default();
     for ((_, _, sender), result) in checks.into_iter().zip(results) {
         // An error means that the check has ended without this voter.
         let _ = sender.send(result);
@@ -236,7 +220,7 @@ fn is_quorum(nodes: &BTreeSet<u64>, configs: &[BTreeSet<u64>]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicU64;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     use bytes::Bytes;
     use futures::{FutureExt, future::BoxFuture};
@@ -273,7 +257,6 @@ mod tests {
             let (_, body) = wire::split_shard(request).unwrap();
             let is_in_term = to.0 != LATER_TERM;
             let response = match wire::decode_request(&body).unwrap().0 {
-                RaftRequest::ConfirmTerm(_) => RaftResponse::TermConfirmed(is_in_term),
                 RaftRequest::ConfirmTerms(votes) => {
                     let confirm =
                         |shard: u32| ((to.0, shard) != (1, MISSING)).then_some(is_in_term);
@@ -318,9 +301,7 @@ mod tests {
     fn check_with_unit(unit: Duration) -> (Arc<TermCheck>, Arc<AtomicU64>) {
         let frames = Arc::new(AtomicU64::new(0));
         let network = Voters { unit, frames: Arc::clone(&frames) };
-        let check = TermCheck::new(Arc::new(network));
-        check.shares_requests.store(true, Ordering::Relaxed);
-        (check, frames)
+        (TermCheck::new(Arc::new(network)), frames)
     }
 
     /// Duration of a check in seconds; `None` if it does not pass.
@@ -432,14 +413,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn groups_share_a_request_only_with_the_feature() {
-        for (is_enabled, expected) in [(true, 4), (false, 4 * 5)] {
-            let (check, frames) = new_check();
-            check.shares_requests.store(is_enabled, Ordering::Relaxed);
-            join_all((1..=5).map(|shard| duration(&check, shard, BATCH_DELAY))).await;
-            tokio::time::sleep(Duration::from_secs(60)).await;
-            assert_eq!(frames.load(Ordering::Relaxed), expected);
-        }
+    async fn groups_share_a_request() {
+        let (check, frames) = new_check();
+        join_all((1..=5).map(|shard| duration(&check, shard, BATCH_DELAY))).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(frames.load(Ordering::Relaxed), 4);
     }
 
     #[tokio::test(start_paused = true)]

@@ -129,8 +129,7 @@ pub(crate) enum RaftRequest {
     SendState,
     /// Asks whether the replica is still in the term of the leader with this vote.
     ConfirmTerm(WireVote),
-    /// [`RaftRequest::ConfirmTerm`] for each of these shards; the shard in the prefix is ignored. Needs
-    /// [`Feature::SharedTermChecks`](mailrook_types::Feature::SharedTermChecks).
+    /// [`RaftRequest::ConfirmTerm`] for each of these shards; the shard in the prefix is ignored.
     ConfirmTerms(Vec<(u32, WireVote)>),
 }
 

@@ -294,7 +294,6 @@ async fn rebuild_of_a_missing_replica_skips_the_rate_limit() {
     };
     let mut absence = Absence::new(options, 0..1, 1..25).await;
     let leader = &absence.cluster.nodes[&absence.leader];
-    leader.record_feature_level(mailrook_types::Feature::PlacementByBytes.level());
     let voters = [absence.leader, absence.cluster.other_than(absence.leader)];
     leader.change_voters(ONE, voters.into()).await.unwrap();
     absence.cluster.start(absence.absent).await;

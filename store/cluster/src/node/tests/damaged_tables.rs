@@ -175,26 +175,6 @@ async fn second_replica_is_refused_if_a_file_is_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_body_is_not_passed_over_below_its_feature_level() {
-    let (cluster, lone, blob) = lone_replica().await;
-    flip(&blob, BODY_BYTES / 2);
-    let (other, position) = (cluster.other_than(lone), cluster.commit_position(ONE).await);
-    let (leader, learner) = (&cluster.nodes[&lone], &cluster.nodes[&other]);
-    leader.record_feature_level(14);
-    learner.record_feature_level(14);
-    learner.add_replica(ONE, position).await.unwrap();
-    leader.add_learner(ONE, other).await.unwrap_err();
-    leader.record_feature_level(15);
-    leader.add_learner(ONE, other).await.unwrap();
-    let replica = learner.inner.group(ONE).unwrap();
-    eventually(TIMEOUT, "the refusal", async || {
-        let error = replica.catch_up_status().and_then(|status| status.last_error);
-        error.is_some_and(|error| error.contains("feature level"))
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn second_replica_names_a_damaged_body_until_a_donor_has_it() {
     let (mut cluster, lone, blob) = lone_replica().await;
     flip(&blob, BODY_BYTES / 2);

@@ -209,7 +209,9 @@ impl NodeRequestHandler for CountingHandler {
             Ok((ONE, Ok((RaftRequest::Append { .. }, _)))) => {
                 self.peer_requests.heartbeats.fetch_add(1, Ordering::Relaxed);
             }
-            Ok((ONE, Ok((RaftRequest::ConfirmTerm(_), _)))) => {
+            Ok((_, Ok((RaftRequest::ConfirmTerms(votes), _))))
+                if votes.iter().any(|(shard, _)| *shard == ONE.0) =>
+            {
                 let requests = &self.peer_requests;
                 requests.term_checks.fetch_add(1, Ordering::Relaxed);
                 if let Some(delay) = *requests.term_check_delay.lock() {
@@ -347,7 +349,6 @@ impl Cluster {
                 Err(error) => panic!("{error}"),
             }
         };
-        node.record_feature_level(mailrook_types::Feature::LostBodies.level());
         let handlers = RequestHandlers {
             consensus: Arc::new(CountingHandler {
                 inner: node.consensus_handler(),

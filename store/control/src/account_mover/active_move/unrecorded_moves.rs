@@ -13,10 +13,9 @@ use mailrook_mailbox::{
 use mailrook_meta::meta_query;
 use mailrook_store_api::DirectoryCalls;
 use mailrook_store_client::ShardCalls;
-use mailrook_types::{Feature, FeatureDisabled, ShardId};
+use mailrook_types::ShardId;
 
 use super::{ActiveMove, MoveInterruption};
-use crate::cluster_state;
 
 fn is_served(stage: AccountMoveStage) -> bool {
     matches!(stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
@@ -57,13 +56,6 @@ impl ActiveMove<'_> {
         &mut self,
         stage: AccountMoveStage,
     ) -> Result<bool, MoveInterruption> {
-        if !self.supports_unrecorded_moves().await? {
-            return Err(MoveInterruption::Abandon(format!(
-                "shard {} has an unfinished move that the directory has no record of; {}",
-                self.account_move.from,
-                FeatureDisabled(Feature::UnrecordedMoves)
-            )));
-        }
         match is_served(stage) {
             true => Ok(true),
             false => self.adopt_current_shard().await.map(|()| false),
@@ -157,9 +149,6 @@ impl ActiveMove<'_> {
         &self,
         stage: AccountMoveStage,
     ) -> Result<(), MoveInterruption> {
-        if !self.supports_unrecorded_moves().await? {
-            return Ok(());
-        }
         if self.can_serve_at_source(stage).await? {
             ignore_refusal(
                 self.run_step_to_end(
@@ -212,13 +201,6 @@ impl ActiveMove<'_> {
                 *shard != self.account_move.from && is_served(progress.stage)
             })
             .map(|(shard, _)| shard))
-    }
-
-    /// True if the feature level allows the steps that repair unrecorded moves. Older versions do
-    /// not support them, so a shard's replicas would diverge.
-    async fn supports_unrecorded_moves(&self) -> Result<bool, MoveInterruption> {
-        let settings = cluster_state::cluster_settings(&*self.mover.directory).await?;
-        Ok(settings.feature_level >= Feature::UnrecordedMoves.level())
     }
 
     /// Queries all shards. Each must answer, because any of them could have the newest copy.

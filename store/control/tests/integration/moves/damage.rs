@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mailrook_meta::{AccountMoveState, MetaCommand};
 use mailrook_store_api::{AccountDirectory, Mailstore, StoreError};
 use mailrook_store_client::StoreClient;
-use mailrook_types::{AccountId, Feature, Uid, UidSet};
+use mailrook_types::{AccountId, Uid, UidSet};
 
 use crate::moves::{
     accounts::{add_account, ask_for, inbox, shard_of},
@@ -35,7 +35,7 @@ async fn move_passes_over_a_damaged_body_which_the_same_message_repairs() {
         let mut cluster = Cluster::new(1).await;
         let id = cluster.ids()[0];
         let client = cluster.client(id);
-        let to = Feature::LostBodies.level();
+        let to = mailrook_types::feature::LEVEL_FLOOR;
         AccountDirectory::command(&client, MetaCommand::RaiseFeatureLevel { to }).await.unwrap();
         let account = add_account(&client).await.id;
         let damaged = append(&client, account, &text).await;

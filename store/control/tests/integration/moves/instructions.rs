@@ -22,7 +22,7 @@ use mailrook_meta::{
 use mailrook_store_api::{AccountDirectory, Mailstore, StoreError, StoreFuture};
 use mailrook_store_client::{ShardClient, StoreClient};
 use mailrook_test_wait::eventually;
-use mailrook_types::{AccountId, Feature, ShardId, Timestamp};
+use mailrook_types::{AccountId, ShardId, Timestamp};
 use tokio::{
     sync::Notify,
     task::{JoinHandle, JoinSet},
@@ -207,7 +207,7 @@ impl Scene {
 
     /// Announces the first node and raises the feature level, as its controller does.
     async fn raise_level(&self) {
-        let (lowest, to) = (1, Feature::UnrecordedMoves.level());
+        let (lowest, to) = (1, 7);
         let node = NodeDescription {
             id: self.cluster.ids()[0],
             name: "mail1".to_owned(),

@@ -213,7 +213,6 @@ impl RaftGroup {
         let mut reconciler = Reconciler {
             staging: Arc::clone(&staging),
             replica: Some(Arc::clone(&self.state)),
-            allows_lost_bodies: self.allows_lost_bodies.load(Ordering::Relaxed),
             hasher: offer.hasher,
             body_keys: self.state_machine.body_key_decoder(),
             channel,

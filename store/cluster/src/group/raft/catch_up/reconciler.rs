@@ -41,16 +41,11 @@ const FETCH_RANGES: usize = 64;
 /// Maximum number of bodies requested in one round trip.
 const BODY_KEYS: usize = 256;
 
-const LOST_BODY_REFUSAL: &str = "the leader cannot read a message: restore or delete the messages \
-    that its status lists, or raise the feature level to 15";
-
 /// A single attempt to reconcile the staging store with the leader's checkpoint.
 pub(super) struct Reconciler<'a> {
     pub(super) staging: Arc<dyn StateStore>,
     /// State that the staging store will replace. It may have bodies that the leader has lost.
     pub(super) replica: Option<Arc<GroupStateStore>>,
-    /// False below the feature level of placeholders.
-    pub(super) allows_lost_bodies: bool,
     pub(super) hasher: RecordHasher,
     pub(super) body_keys: Option<BodyKeyDecoder>,
     pub(super) channel: &'a mut CatchUpChannel,
@@ -233,10 +228,9 @@ impl Reconciler<'_> {
     /// placeholder if `marks_loss` is set.
     async fn salvage(&self, key: Vec<u8>, marks_loss: bool) -> io::Result<Option<Change>> {
         let replica = self.replica.clone();
-        let can_mark = marks_loss && self.allows_lost_bodies;
         let salvaged = self.with_staging(move |staging| {
             // A restore's placeholder reads without an error, so the scrub would never replace it.
-            let is_kept = |body: &[u8]| !can_mark || has_content(body);
+            let is_kept = |body: &[u8]| !marks_loss || has_content(body);
             let is_absent = match read_body(staging, &key, None) {
                 Ok(Some(body)) if is_kept(&body) => return Ok(None),
                 Ok(_) => true,
@@ -251,12 +245,7 @@ impl Reconciler<'_> {
             }
             Ok((is_absent && marks_loss).then(|| (key, Some(LOST_BODY.to_vec()))))
         });
-        let change: Option<Change> = salvaged.await?;
-        let body = change.as_ref().and_then(|(_, body)| body.as_deref());
-        if body == Some(LOST_BODY) && !self.allows_lost_bodies {
-            return Err(io::Error::other(LOST_BODY_REFUSAL));
-        }
-        Ok(change)
+        salvaged.await
     }
 
     /// Returns the next body keys to request, with the hashes of local bodies that may be reusable.

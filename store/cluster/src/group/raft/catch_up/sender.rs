@@ -1,10 +1,6 @@
 //! The leader's side of a catch-up: creates the checkpoint and opens the stream to the replica.
 
-use std::{
-    io,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mailrook_kv::KvError;
@@ -104,9 +100,7 @@ fn replaces_missing_replica(factory: &ReplicaClientFactory, to: NodeId) -> bool 
         1 => factory.replica_state.recovery_count() > 0,
         count => count.is_multiple_of(2) || voters.iter().any(is_down),
     };
-    is_short
-        && !voters.contains(&to)
-        && factory.snapshots.announces_rebuilds.load(Ordering::Relaxed)
+    is_short && !voters.contains(&to)
 }
 
 /// Creates and opens a checkpoint, without reading any of its data.

@@ -169,7 +169,6 @@ async fn attempt(
     let mut reconciler = Reconciler {
         staging: Arc::<CountingStore>::clone(replica),
         replica: None,
-        allows_lost_bodies: true,
         hasher,
         body_keys,
         channel: &mut at_replica,
