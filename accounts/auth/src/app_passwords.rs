@@ -16,7 +16,6 @@ use thiserror::Error;
 use crate::{
     CredentialRefusal,
     app_password_uses::{AppPasswordUse, is_app_password, last_uses},
-    second_factor::require_level,
     stored_passwords::{new_credential, salt_of},
 };
 
@@ -93,7 +92,6 @@ pub async fn add_app_password(
     name: &str,
     scopes: &[CredentialScope],
 ) -> Result<AppPassword, AccountChangeError> {
-    require_level(directory).await?;
     let record = known_account(directory, address).await?;
     if record.credentials.iter().any(|known| known.name == name) {
         return Err(CredentialRefusal::NameTaken(address.clone(), name.to_owned()).into());

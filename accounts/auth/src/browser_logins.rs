@@ -570,7 +570,6 @@ impl BrowserLogins {
         &self,
         user: &RequestUser,
     ) -> Result<Option<usize>, AccountChangeError> {
-        second_factor::require_level(&*self.directory).await?;
         let factor = second_factor::second_factor(&*self.directory, user.account).await?;
         Ok(factor.map(|factor| factor.recovery_codes.len()))
     }

@@ -145,7 +145,7 @@ struct Row<Login = SessionLogin> {
 enum StoredRow {
     /// Session that began with a password login; holds the password's version.
     V1(Row<u64>),
-    /// Single sign-on or console session; requires feature level 13.
+    /// Single sign-on or console session.
     V2(Row),
 }
 

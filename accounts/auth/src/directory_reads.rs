@@ -1,19 +1,11 @@
 //! Directory queries shared by several modules of this crate.
 
 use mailrook_directory::domain_controls::is_suspended;
-use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, StoreError,
-    meta::{AccountRecord, meta_query},
-};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::AccountRecord};
 use mailrook_types::AccountId;
 
 /// Number of accounts read concurrently; concurrent reads share one read barrier.
 pub(crate) const READ_AHEAD: usize = 64;
-
-pub(crate) async fn feature_level(directory: &dyn AccountDirectory) -> Result<u32, StoreError> {
-    let settings = directory.read(meta_query::cluster_settings()).await?;
-    Ok(settings.feature_level)
-}
 
 /// Reads the account of a session; `None` if it was removed or its domain is suspended.
 pub(crate) async fn unsuspended_account(

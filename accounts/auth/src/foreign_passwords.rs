@@ -15,14 +15,13 @@ use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError, meta::meta_query,
 };
-use mailrook_types::{AccountId, Feature, Timestamp};
+use mailrook_types::{AccountId, Timestamp};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::sleep;
 
 use crate::{
     BackendPasswordChecker, LdapLoginStats, LdapLogins, backend_passwords::BackendPasswords,
-    directory_reads::feature_level, password_changes::RenewalBudget,
-    pending_conversions::PendingConversions,
+    password_changes::RenewalBudget, pending_conversions::PendingConversions,
 };
 
 /// Interval at which a node asks the directory if it may offer SCRAM.
@@ -46,7 +45,6 @@ pub struct ForeignPasswords {
     pub(crate) memory_hard_hashing: Option<BlockingPool>,
     /// Recent renewals of passwords that were changed at back ends; at most one entry per account.
     renewals: Mutex<HashMap<AccountId, RenewalBudget>>,
-    has_level: AtomicBool,
     needs_plaintext: AtomicBool,
     /// True if a client has logged in with SCRAM on this node.
     has_scram_login: AtomicBool,
@@ -148,12 +146,6 @@ impl ForeignPasswords {
     }
 
     async fn read(&self, directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
-        if !self.has_level.load(Ordering::Relaxed) {
-            if feature_level(directory).await? < Feature::ForeignPasswords.level() {
-                return Ok(false);
-            }
-            self.has_level.store(true, Ordering::Relaxed);
-        }
         let was_offered = SCRAM_OFFERED.get(directory).await? == Some(true);
         let mut is_offered = !directory.read(meta_query::needs_plaintext_passwords()).await?;
         let stored = SCRAM_USED.get(directory).await?;

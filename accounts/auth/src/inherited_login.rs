@@ -22,13 +22,12 @@ use mailrook_store_api::{
         LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
     },
 };
-use mailrook_types::{Address, Feature};
+use mailrook_types::Address;
 use tokio::time::timeout;
 
 use crate::{
     AccountChangeError, LoginFailure, LoginServices,
     backend_passwords::PasswordKey,
-    directory_reads::feature_level,
     login::{log_unavailable, needs_second_factor, passwords_for_scope},
     login_history::was_accepted_at,
     password_changes::renew_password,
@@ -295,10 +294,7 @@ impl InheritedLogin<'_> {
         let verifier = self.native_verifier(record).await;
         let store = async {
             let verifier = inherited_verifier(&verifier?.to_bytes());
-            if is_change
-                && feature_level(self.directory).await? >= Feature::PasswordRenewal.level()
-                && self.logins.foreign_passwords.may_renew(record.id)
-            {
+            if is_change && self.logins.foreign_passwords.may_renew(record.id) {
                 let renewed = renew_password(self.directory, record.id, known, verifier).await?;
                 if renewed.is_some() {
                     self.logins.foreign_passwords.count_renewal(record.id);

@@ -13,11 +13,7 @@ mod stats;
 mod tests;
 mod unlisted;
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt,
@@ -99,8 +95,6 @@ pub struct LdapLogins {
     source: Arc<dyn UserSource>,
     directory: Arc<dyn AccountDirectory>,
     tables: Arc<dyn SharedTables>,
-    /// True once the cluster is known to support the renewal of passwords.
-    has_level: AtomicBool,
     settings: LdapLoginSettings,
     clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     pub(crate) names: LoginNames,
@@ -225,7 +219,6 @@ impl LdapLogins {
         LdapLogins {
             source,
             directory,
-            has_level: AtomicBool::new(false),
             names: LoginNames::new(Arc::clone(&tables)),
             tables,
             settings,

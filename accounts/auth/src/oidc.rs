@@ -25,13 +25,12 @@ use mailrook_store_api::{
     StoreError,
     meta::{AccountRecord, CredentialScope, LoginTarget},
 };
-use mailrook_types::{AccountId, Feature, Timestamp};
+use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
     BrowserLogins, BrowserSession, BrowserSessionId, ForwardedLogin, LOG_INTERVAL, LoginFailure,
     browser_sessions::SessionLogin,
     console_sessions::{ConsoleLogin, ConsoleProof},
-    directory_reads::feature_level,
     forwarded_login::settled_target,
     log_refused_login,
     login::log_unavailable,
@@ -225,10 +224,6 @@ impl SingleSignOn {
         let (browsers, address) = (&*self.browsers, back.address);
         let identity = self.identify(back).await?;
         let record = self.account_of(&identity.account, address).await?;
-        let level = feature_level(&*browsers.directory).await?;
-        Feature::SingleSignOn
-            .require(level)
-            .map_err(|disabled| unavailable(&disabled.to_string()))?;
         let subject = TokenSubject::IdToken(&identity.subject);
         let oauth = self.client.oauth_settings();
         let verdict = check_subject(&*browsers.directory, record.id, subject, oauth).await?;

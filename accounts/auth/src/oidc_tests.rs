@@ -147,8 +147,8 @@ async fn oidc_session_ends_for_good_with_or_without_passwords() {
 
         let killed = rig.sign_in(json!({"email": email})).await.unwrap();
         let unnoticed = rig.sign_in(json!({"email": email})).await.unwrap();
-        let revoked = revoke_sessions(&rig.front.cluster, user.account).await;
-        assert!(revoked.unwrap() && !rig.is_signed_in(&killed).await);
+        revoke_sessions(&rig.front.cluster, user.account).await.unwrap();
+        assert!(!rig.is_signed_in(&killed).await);
         // A password that is added afterwards does not revive a session.
         let new = rig.sign_in(json!({"email": email})).await.unwrap();
         let added = logins.add_app_password(&new, "phone", &[], FRESH).await;

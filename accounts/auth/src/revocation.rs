@@ -10,8 +10,7 @@
 //!   last position.
 //! - Sessions are terminated only based on an account record, never because the directory is
 //!   unavailable.
-//! - If the log cannot show what changed (below its feature level, or after a gap), all accounts
-//!   with sessions are checked, at a limited rate.
+//! - After a gap in the log, all accounts with sessions are checked, at a limited rate.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -25,14 +24,13 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{AccountRecord, LoginAccount, MetaCommandCall, meta_command, meta_query},
 };
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
-    LoggedInUser, MasterGrant, accountless_sessions,
-    directory_reads::{READ_AHEAD, feature_level},
+    LoggedInUser, MasterGrant, accountless_sessions, directory_reads::READ_AHEAD,
     login::needs_second_factor,
 };
 
@@ -66,7 +64,6 @@ pub struct LoginGrant {
 /// Position of the revocation watcher in the log, and the accounts that it still has to check.
 #[derive(Default)]
 struct Progress {
-    has_log: bool,
     /// Position of the last revocation log entry read.
     position: Option<u64>,
     /// Accounts to check: those named in the revocation log, and those whose last check failed.
@@ -110,20 +107,15 @@ impl RevocationWatcher {
         directory: &dyn AccountDirectory,
         registry: &SessionRegistry,
     ) -> Result<(), StoreError> {
-        progress.has_log = progress.has_log || has_log(directory).await?;
-        if progress.has_log {
-            let after = progress.position;
-            let log = directory.read(meta_query::revocations(after)).await?;
-            progress.position = Some(log.last);
-            let changed = log.accounts.clone().filter(|_| !progress.has_missed_accountless);
-            let checked = accountless_sessions::end_outdated(changed, directory, registry).await;
-            progress.has_missed_accountless = checked.is_err();
-            match log.accounts {
-                Some(accounts) => progress.due.extend(accounts),
-                None => progress.sweep = self.accounts_in_use(registry),
-            }
-        } else if progress.sweep.is_empty() {
-            progress.sweep = self.accounts_in_use(registry);
+        let after = progress.position;
+        let log = directory.read(meta_query::revocations(after)).await?;
+        progress.position = Some(log.last);
+        let changed = log.accounts.clone().filter(|_| !progress.has_missed_accountless);
+        let checked = accountless_sessions::end_outdated(changed, directory, registry).await;
+        progress.has_missed_accountless = checked.is_err();
+        match log.accounts {
+            Some(accounts) => progress.due.extend(accounts),
+            None => progress.sweep = self.accounts_in_use(registry),
         }
         let batch = (0..SWEEP_BATCH).map_while(|_| progress.sweep.pop_first());
         progress.due.extend(batch);
@@ -307,15 +299,14 @@ impl LoginGrant {
     }
 }
 
-/// Terminates all sessions of an account on all nodes, including browser sessions. Does nothing and
-/// returns false if the cluster's feature level does not include the revocation log.
+/// Terminates all sessions of an account on all nodes, including browser sessions.
 ///
 /// # Errors
 /// Fails if the directory is unavailable.
 pub async fn revoke_sessions(
     directory: &dyn AccountDirectory,
     account: AccountId,
-) -> Result<bool, StoreError> {
+) -> Result<(), StoreError> {
     append_to_log(directory, meta_command::revoke_sessions(account)).await
 }
 
@@ -324,22 +315,13 @@ pub(crate) async fn recheck_sessions(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<(), StoreError> {
-    append_to_log(directory, meta_command::recheck_sessions(account)).await?;
-    Ok(())
+    append_to_log(directory, meta_command::recheck_sessions(account)).await
 }
 
 async fn append_to_log(
     directory: &dyn AccountDirectory,
     call: MetaCommandCall<Option<Box<AccountRecord>>>,
-) -> Result<bool, StoreError> {
-    if !has_log(directory).await? {
-        return Ok(false);
-    }
+) -> Result<(), StoreError> {
     let written = directory.write(call).await?;
-    written.map_err(|refusal| StoreError::Internal(refusal.to_string()))?;
-    Ok(true)
-}
-
-async fn has_log(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
-    Ok(feature_level(directory).await? >= Feature::Revocations.level())
+    written.map(drop).map_err(|refusal| StoreError::Internal(refusal.to_string()))
 }

@@ -5,7 +5,6 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use futures::FutureExt;
 use mailrook_directory::domain_controls::DomainSuspension;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId,
@@ -18,7 +17,7 @@ use mailrook_store_api::{
     meta::{CredentialScope, MetaAnswer, MetaCommand, MetaQuery, MetaReply, REVOCATIONS_KEPT},
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
@@ -29,10 +28,9 @@ use crate::{
     revoke_sessions,
 };
 
-/// Directory as the watcher sees it: at a feature level, with its queries counted.
+/// Directory as the watcher sees it, with its queries counted.
 struct WatchedDirectory {
     cluster: MemoryCluster,
-    level: u32,
     queries: AtomicUsize,
 }
 
@@ -43,16 +41,7 @@ impl AccountDirectory for WatchedDirectory {
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
         self.queries.fetch_add(1, Ordering::Relaxed);
-        let reads_log = matches!(query, MetaQuery::Revocations { .. });
-        assert!(!reads_log || self.level >= Feature::Revocations.level());
-        async move {
-            let mut answer = self.cluster.query(query).await?;
-            if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                settings.feature_level = self.level;
-            }
-            Ok(answer)
-        }
-        .boxed()
+        self.cluster.query(query)
     }
 }
 
@@ -69,7 +58,7 @@ struct Scene {
 }
 
 impl Scene {
-    async fn new(level: u32) -> Scene {
+    async fn new() -> Scene {
         let cluster = cluster().await;
         let (node, other_node) = (Front::new(&cluster), Front::new(&cluster));
         let owner = other_node.user().await;
@@ -78,7 +67,6 @@ impl Scene {
         let mut scene = Scene {
             directory: Arc::new(WatchedDirectory {
                 cluster: node.cluster.clone(),
-                level,
                 queries: AtomicUsize::new(0),
             }),
             registry: SessionRegistry::new(),
@@ -178,56 +166,52 @@ const NOBODY: [&str; 0] = [];
 
 #[tokio::test(start_paused = true)]
 async fn each_revocation_ends_its_sessions_and_no_others() {
-    for level in [Feature::Revocations.level() - 1, Feature::Revocations.level()] {
-        for (action, survivors) in [
-            ("remove account", &NOBODY[..]),
-            ("disable", &NOBODY),
-            ("disable and enable", &NOBODY),
-            ("kill sessions", &NOBODY),
-            ("admin sets password", &["app"]),
-            ("user sets password", &["app"]),
-            ("second factor", &["app"]),
-            ("remove app password", &["main", "browser"]),
-            ("log other browsers out", &["main", "app"]),
-            ("add app password", &ALL),
-        ] {
-            let scene = Scene::new(level).await;
-            let (other, owner) = (&scene.other_node, &scene.owner);
-            let logins = &other.logins;
-            match action {
-                "remove account" => scene.change(MetaCommand::RemoveAccount(user())).await,
-                "disable" => scene.set_enabled(false).await,
-                "disable and enable" => {
-                    scene.set_enabled(false).await;
-                    scene.set_enabled(true).await;
-                }
-                "kill sessions" => {
-                    assert!(revoke_sessions(&other.cluster, owner.account).await.unwrap())
-                }
-                "admin sets password" => scene.set_password("newer").await,
-                "user sets password" => {
-                    let changed =
-                        logins.change_password(owner, "secret", "long enough", "", None, None);
-                    changed.await.unwrap();
-                }
-                "second factor" => {
-                    other.turn_on_second_factor(owner).await;
-                    assert_eq!(logins.sessions(owner).await.unwrap().len(), 1);
-                }
-                "remove app password" => logins.remove_app_password(owner, "Phone").await.unwrap(),
-                "log other browsers out" => logins.end_other_sessions(owner).await.unwrap(),
-                _ => {
-                    logins.add_app_password(owner, "Laptop", &[], FRESH).await.unwrap();
-                }
+    for (action, survivors) in [
+        ("remove account", &NOBODY[..]),
+        ("disable", &NOBODY),
+        ("disable and enable", &NOBODY),
+        ("kill sessions", &NOBODY),
+        ("admin sets password", &["app"]),
+        ("user sets password", &["app"]),
+        ("second factor", &["app"]),
+        ("remove app password", &["main", "browser"]),
+        ("log other browsers out", &["main", "app"]),
+        ("add app password", &ALL),
+    ] {
+        let scene = Scene::new().await;
+        let (other, owner) = (&scene.other_node, &scene.owner);
+        let logins = &other.logins;
+        match action {
+            "remove account" => scene.change(MetaCommand::RemoveAccount(user())).await,
+            "disable" => scene.set_enabled(false).await,
+            "disable and enable" => {
+                scene.set_enabled(false).await;
+                scene.set_enabled(true).await;
             }
-            assert_eq!(scene.survivors().await, survivors, "{action} at level {level}");
+            "kill sessions" => revoke_sessions(&other.cluster, owner.account).await.unwrap(),
+            "admin sets password" => scene.set_password("newer").await,
+            "user sets password" => {
+                let changed =
+                    logins.change_password(owner, "secret", "long enough", "", None, None);
+                changed.await.unwrap();
+            }
+            "second factor" => {
+                other.turn_on_second_factor(owner).await;
+                assert_eq!(logins.sessions(owner).await.unwrap().len(), 1);
+            }
+            "remove app password" => logins.remove_app_password(owner, "Phone").await.unwrap(),
+            "log other browsers out" => logins.end_other_sessions(owner).await.unwrap(),
+            _ => {
+                logins.add_app_password(owner, "Laptop", &[], FRESH).await.unwrap();
+            }
         }
+        assert_eq!(scene.survivors().await, survivors, "{action}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn domain_suspension_ends_sessions_and_a_login_in_progress() {
-    let scene = Scene::new(Feature::Revocations.level()).await;
+    let scene = Scene::new().await;
     let cluster = &scene.node.cluster;
     let log_in = || {
         let context = LoginContext {
@@ -257,7 +241,7 @@ async fn domain_suspension_ends_sessions_and_a_login_in_progress() {
 
 #[tokio::test(start_paused = true)]
 async fn login_with_the_new_password_survives_the_change() {
-    let mut scene = Scene::new(Feature::Revocations.level()).await;
+    let mut scene = Scene::new().await;
     scene.set_password("newer").await;
     scene.connect("new", "newer").await;
     sleep(REVOCATION_DELAY_MAX).await;
@@ -268,7 +252,7 @@ async fn login_with_the_new_password_survives_the_change() {
 async fn cut_off_node_keeps_its_sessions_and_catches_up() {
     // With the second count, the entry of the change is overwritten before the node reads it.
     for later_entries in [0, REVOCATIONS_KEPT] {
-        let scene = Scene::new(Feature::Revocations.level()).await;
+        let scene = Scene::new().await;
         scene.node.cluster.set_reachable(false);
         scene.set_password("newer").await;
         let bystander = add_account(&scene).await;
@@ -298,7 +282,7 @@ async fn add_account(scene: &Scene) -> AccountId {
 
 #[tokio::test(start_paused = true)]
 async fn idle_sessions_cost_no_reads() {
-    let scene = Scene::new(Feature::Revocations.level()).await;
+    let scene = Scene::new().await;
     scene.directory.queries.store(0, Ordering::Relaxed);
     sleep(20 * POLL_INTERVAL).await;
     let queries = scene.directory.queries.load(Ordering::Relaxed);
@@ -307,7 +291,7 @@ async fn idle_sessions_cost_no_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn token_session_ends_when_sessions_are_revoked() {
-    let scene = Scene::new(Feature::Revocations.level()).await;
+    let scene = Scene::new().await;
     // The session of a token is one without a password.
     scene.connections[0].1.set_password(None);
     assert_eq!(scene.survivors().await, ALL);

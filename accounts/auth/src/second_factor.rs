@@ -17,9 +17,9 @@ use mailrook_store_api::{
         PolicyKind, PolicySelection, PolicySubject, SecondFactor, TotpKey, meta_command, meta_query,
     },
 };
-use mailrook_types::{AccountId, Address, Feature, Timestamp};
+use mailrook_types::{AccountId, Address, Timestamp};
 
-use crate::{AccountChangeError, CredentialRefusal, directory_reads::feature_level, totp};
+use crate::{AccountChangeError, CredentialRefusal, totp};
 
 /// Number of incorrect codes per account after which further codes are rejected for
 /// [`WRONG_CODES_KEPT`]. Three of a million codes are valid at a time, so a day of guessing
@@ -72,8 +72,7 @@ pub async fn second_factor(
     directory.read(meta_query::second_factor(account)).await
 }
 
-/// True if the account has a second factor. Unlike [`second_factor`], this works at any feature
-/// level.
+/// True if the account has a second factor.
 ///
 /// # Errors
 /// Fails if the directory is unavailable.
@@ -81,8 +80,7 @@ pub async fn has_second_factor(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<bool, StoreError> {
-    Ok(feature_level(directory).await? >= Feature::AppPasswords.level()
-        && second_factor(directory, account).await?.is_some())
+    Ok(second_factor(directory, account).await?.is_some())
 }
 
 /// Disables an account's second factor, for example after the user has lost both phone and recovery
@@ -94,7 +92,6 @@ pub async fn turn_off_second_factor(
     directory: &dyn AccountDirectory,
     address: &Address,
 ) -> Result<(), AccountChangeError> {
-    require_level(directory).await?;
     set(directory, address, None).await
 }
 
@@ -107,7 +104,6 @@ pub async fn issue_second_factor(
     directory: &dyn AccountDirectory,
     address: &Address,
 ) -> Result<(NewTotpKey, Vec<String>), AccountChangeError> {
-    require_level(directory).await?;
     let new = new_key(address)?;
     let key = totp::parse_key(&new.text).expect("the text of a new key is valid");
     Ok((new, turn_on(directory, address, key).await?))
@@ -135,7 +131,6 @@ pub(crate) async fn confirm_key(
     let key = totp::parse_key(key).ok_or_else(|| refused("invalid TOTP key"))?;
     let step = totp::matching_step(&key, &without_blanks(code), Timestamp::now())
         .ok_or(CredentialRefusal::WrongSetupCode)?;
-    require_level(directory).await?;
     if second_factor(directory, account).await?.is_some() {
         // Someone using an unattended browser must not be able to replace the key.
         return Err(refused("the second factor is already on: turn it off first"));
@@ -150,9 +145,6 @@ pub(crate) async fn is_administrator(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<bool, StoreError> {
-    if feature_level(directory).await? < Feature::Administrators.level() {
-        return Ok(false);
-    }
     let role = PolicySelection::Owned(PolicyKind::ADMIN_ROLE, PolicySubject::Account(account));
     Ok(!policies::records(directory, role).await?.is_empty())
 }
@@ -255,16 +247,6 @@ async fn set(
     let set = meta_command::set_second_factor(address.clone(), factor);
     directory.write(set).await??;
     Ok(())
-}
-
-/// Checks that all nodes support app passwords and second factors.
-pub(crate) async fn require_level(
-    directory: &dyn AccountDirectory,
-) -> Result<(), AccountChangeError> {
-    let level = feature_level(directory).await?;
-    Feature::AppPasswords
-        .require(level)
-        .map_err(|disabled| AccountChangeError::Refused(disabled.to_string()))
 }
 
 fn new_recovery_codes() -> Result<Vec<String>, getrandom::Error> {

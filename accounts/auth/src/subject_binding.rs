@@ -22,11 +22,9 @@ use mailrook_store_api::{
         PolicySubject,
     },
 };
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::directory_reads::feature_level;
 
 /// Maximum number of attempts to bind a subject while other logins change the same records.
 const ATTEMPTS_MAX: usize = 5;
@@ -210,8 +208,7 @@ impl SubjectBinding {
     }
 }
 
-/// Checks a token's subject against the account's binding, and binds it at its first login. Below
-/// [`Feature::SubjectBindings`], nothing is bound.
+/// Checks a token's subject against the account's binding, and binds it at its first login.
 pub(crate) async fn check_subject(
     directory: &dyn AccountDirectory,
     account: AccountId,
@@ -229,9 +226,6 @@ pub(crate) async fn check_subject(
         };
         if has_seen_tombstone && new.must_be_unused {
             return Ok(Err(BindingRefusal::UsedSubject(new.subject.to_owned())));
-        }
-        if feature_level(directory).await? < Feature::SubjectBindings.level() {
-            return Ok(Ok(()));
         }
         let tombstone = tombstone_key(new.subject, oauth);
         has_seen_tombstone =

@@ -1,16 +1,15 @@
 //! Origin of an account's disabled state, and the suspension of its remote forwarding.
 //!
-//! The record exists from [`Feature::Disablement`] on, and
-//! counts only while its account is disabled. An account that was disabled below that level has
-//! none: once the level has risen, it counts as disabled by the site, with its forwarding suspended.
+//! The record counts only while its account is disabled. A disabled account without one counts as
+//! disabled by the site, with its forwarding suspended.
 //!
 //! This module does not decide who is disabled. The admin handler and the
 //! LDAP sync do.
 
 use mailrook_meta::{AccountRecord, DirectoryEdit, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_shared_state::policies::{self as policies, Policy, Stored};
-use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_query};
-use mailrook_types::{AccountId, Feature};
+use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_types::AccountId;
 use serde::{Deserialize, Serialize};
 
 /// Authority that disabled an account, in ascending rank.
@@ -41,7 +40,7 @@ impl Policy for Disablement {
 }
 
 impl Disablement {
-    /// Effective state of a disabled account without a record, from [`Feature::Disablement`] on.
+    /// Effective state of a disabled account without a record.
     pub const UNRECORDED: Disablement =
         Disablement { by: DisabledBy::Site, suspends_forwarding: true, suspends_scripts: true };
 
@@ -69,7 +68,7 @@ impl Disablement {
         PolicyKey::of(Disablement::KIND, PolicySubject::Account(account))
     }
 
-    /// Reads an account's record. This works at every feature level.
+    /// Reads an account's record.
     pub async fn fetch(
         directory: &dyn AccountDirectory,
         account: AccountId,
@@ -81,17 +80,13 @@ impl Disablement {
         }
     }
 
-    /// Reads the state of a disabled account; `None` below [`Feature::Disablement`], where nothing
-    /// could resume its forwarding.
+    /// Reads the state of a disabled account.
     pub async fn in_force(
         directory: &dyn AccountDirectory,
         account: AccountId,
-    ) -> Result<Option<Disablement>, StoreError> {
-        if let Some(stored) = Disablement::fetch(directory, account).await? {
-            return Ok(Some(stored.value));
-        }
-        let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
-        Ok((level >= Feature::Disablement.level()).then_some(Disablement::UNRECORDED))
+    ) -> Result<Disablement, StoreError> {
+        let stored = Disablement::fetch(directory, account).await?;
+        Ok(stored.map_or(Disablement::UNRECORDED, |stored| stored.value))
     }
 
     /// Returns the kind and value for the `policies` of [`DirectoryEdit::AddAccount`].
@@ -102,24 +97,16 @@ impl Disablement {
     }
 }
 
-/// Builds the edits that disable an enabled account. `has_level` is true if the cluster is at
-/// [`Feature::Disablement`].
-pub fn disable_edits(account: AccountId, by: DisabledBy, has_level: bool) -> Vec<DirectoryEdit> {
+/// Builds the edits that disable an enabled account.
+pub fn disable_edits(account: AccountId, by: DisabledBy) -> Vec<DirectoryEdit> {
     let record = policies::put(Disablement::key(account), &Disablement::new(by));
-    let enabled = false;
-    let mut edits = vec![DirectoryEdit::SetEnabled { account, enabled }];
-    edits.extend(has_level.then_some(DirectoryEdit::ChangePolicy(record)));
-    edits
+    vec![DirectoryEdit::SetEnabled { account, enabled: false }, DirectoryEdit::ChangePolicy(record)]
 }
 
-/// Builds the edits that enable an account and resume its forwarding. `has_level` is as for
-/// [`disable_edits`].
-pub fn enable_edits(account: AccountId, has_level: bool) -> Vec<DirectoryEdit> {
+/// Builds the edits that enable an account and resume its forwarding.
+pub fn enable_edits(account: AccountId) -> Vec<DirectoryEdit> {
     let record = policies::delete(Disablement::key(account));
-    let enabled = true;
-    let mut edits = vec![DirectoryEdit::SetEnabled { account, enabled }];
-    edits.extend(has_level.then_some(DirectoryEdit::ChangePolicy(record)));
-    edits
+    vec![DirectoryEdit::SetEnabled { account, enabled: true }, DirectoryEdit::ChangePolicy(record)]
 }
 
 #[cfg(test)]

@@ -115,8 +115,7 @@ impl DisplayName {
         PolicyKey::of(DisplayName::KIND, PolicySubject::Account(account))
     }
 
-    /// Builds the change that sets or removes an account's name. The caller checks that the
-    /// cluster has [`Feature::DisplayNames`](mailrook_types::Feature::DisplayNames).
+    /// Builds the change that sets or removes an account's name.
     pub fn change(account: AccountId, name: Option<&DisplayName>) -> PolicyChange {
         match name {
             Some(name) => policies::put(DisplayName::key(account), name),
@@ -239,7 +238,7 @@ async fn read_record<P: Policy>(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<Option<P>, StoreError> {
-    // Nodes below `Feature::Policies` cannot be asked for policy records.
+    // The setting is cached, and spares a site without such records the query.
     let setting = P::KIND.version_setting();
     if directory.setting(&setting).await?.is_none() {
         return Ok(None);

@@ -62,8 +62,7 @@ impl SiteDomain {
         Ok(of_cluster)
     }
 
-    /// Stores the present site domain, so that it survives a change to the list of domains. Needs
-    /// [`Feature::SitePostmaster`](mailrook_types::Feature::SitePostmaster).
+    /// Stores the present site domain, so that it survives a change to the list of domains.
     pub async fn record(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
         let stored = read(directory).await?;
         let present = current(directory, stored.as_ref()).await?;
@@ -82,8 +81,7 @@ impl SiteDomain {
         policies::change(directory, vec![change]).await.map(drop)
     }
 
-    /// Makes a local domain the site domain, and returns true if that changed the record. Needs
-    /// [`Feature::SitePostmaster`](mailrook_types::Feature::SitePostmaster).
+    /// Makes a local domain the site domain, and returns true if that changed the record.
     pub async fn choose(
         directory: &dyn AccountDirectory,
         domain: &Domain,
@@ -127,7 +125,7 @@ fn key() -> PolicyKey {
 }
 
 async fn read(directory: &dyn AccountDirectory) -> Result<Option<Stored<SiteDomain>>, StoreError> {
-    // The setting is a local read, and can be read at every feature level.
+    // The setting is a local read.
     let version = SiteDomain::KIND.version_setting();
     match directory.setting(&version).await? {
         Some(_) => policies::get(directory, key()).await,

@@ -4,7 +4,7 @@
 
 use mailrook_shard::{AccountOperation, AclGrantee, CommandRefusal, MailboxRef};
 use mailrook_store_api::{Mailstore, StoreError};
-use mailrook_types::{AccountId, Feature, MailboxId, Rights, RightsUpdate};
+use mailrook_types::{AccountId, MailboxId, Rights, RightsUpdate};
 
 /// Rights to an account's mailboxes that were revoked from all users of its domain, kept so that
 /// they can be restored.
@@ -23,14 +23,10 @@ impl RevokedDomainAccess {
         store: &dyn Mailstore,
         owner: AccountId,
     ) -> Result<RevokedDomainAccess, StoreError> {
-        let mut shares = RevokedDomainAccess { owner, rights: Vec::new() };
-        if !store.has_feature(Feature::Sharing).await? {
-            return Ok(shares);
-        }
         let shared = store.shared_mailboxes(owner, vec![AclGrantee::Anyone]);
         let shared = shared.await?.unwrap_or_default();
-        shares.rights =
-            shared.iter().map(|shared| (shared.info.status.id, shared.rights)).collect();
+        let rights = shared.iter().map(|shared| (shared.info.status.id, shared.rights)).collect();
+        let shares = RevokedDomainAccess { owner, rights };
         shares.set_domain_rights(store, |_| Rights::NONE).await?;
         Ok(shares)
     }

@@ -14,7 +14,7 @@ use mailrook_shared_state::{
     Codec, Swap, Table, UPDATE_ATTEMPTS_MAX, table_ids, too_many_conflicts,
 };
 use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, StoreError};
-use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, Rights};
+use mailrook_types::{AccountId, MailboxId, MailboxName, Rights};
 use serde::{Deserialize, Serialize};
 
 use crate::guest_access::{
@@ -69,9 +69,7 @@ impl SharedSubscriptions<'_> {
         list: &MailboxList,
         only: Option<AccountId>,
     ) -> Result<Vec<MailboxName>, StoreError> {
-        if !list.subscriptions.iter().any(is_reserved_name)
-            || !self.store.has_feature(Feature::Sharing).await?
-        {
+        if !list.subscriptions.iter().any(is_reserved_name) {
             return Ok(list.subscriptions.clone());
         }
         let row = BINDINGS.read(self.tables, &self.key()).await?;
@@ -202,9 +200,6 @@ impl SharedSubscriptions<'_> {
         let Some((address, _)) = parse_shared_name(name.as_str()) else {
             return Ok(None);
         };
-        if !self.store.has_feature(Feature::Sharing).await? {
-            return Ok(None);
-        }
         let owner = self.directory.account_by_address(&address).await?;
         let owner = owner.filter(|owner| owner.id != self.user);
         Ok(owner.map(|owner| Binding { stored: name.clone(), owner: owner.id, mailbox: None }))

@@ -139,16 +139,7 @@ pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOp
     let Some(harm) = harm.filter(|_| options.is_guarded()) else {
         return complete;
     };
-    let mut rest = match state.has_extended_sync {
-        true => plan_around(state, snapshot, options, Some(&harm)).0,
-        // Older nodes report a stopped sync as one that has changed nothing.
-        false => Plan {
-            problems: complete.problems,
-            skipped: complete.skipped,
-            account_ids: complete.account_ids,
-            ..Plan::default()
-        },
-    };
+    let mut rest = plan_around(state, snapshot, options, Some(&harm)).0;
     let steps = rest.accounts.iter().chain(&rest.groups);
     let applied: HashSet<&Change> = steps.flat_map(|step| &step.changes).collect();
     let mut held_back = complete.accounts;
@@ -156,7 +147,7 @@ pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOp
     for step in &mut held_back {
         step.changes.retain(|change| !applied.contains(change));
     }
-    let reason = harm.describe(state);
+    let reason = harm.describe();
     rest.objection = Some(Objection { reason, held_back });
     rest
 }

@@ -6,7 +6,7 @@ use mailrook_auth::store_ldap_login_names;
 use mailrook_ldap::{EntryId, Snapshot, UserSource};
 use mailrook_store_api::draft::{DraftDirectory, read_contents};
 use mailrook_store_api::{AccountDirectory, SharedTables};
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 
 use crate::{
     Outcome, Problem, Progress, RenameServices, SyncOptions, SyncReport,
@@ -178,7 +178,6 @@ async fn prepare(
             snapshot.server
         )));
     }
-    state.has_extended_sync = renames.has_feature(Feature::ExtendedLdapSync).await?;
     // A leaver often loses an attribute that `user_filter` requires, and must not be held back.
     let unlisted = unlisted_entries(&state, &snapshot);
     if !unlisted.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use mailrook_sharing::RevokedDomainAccess;
 use mailrook_store_api::{Mailstore, StoreError, StoreFuture};
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 
 use crate::AddressGuard;
 
@@ -40,10 +40,6 @@ impl RenameServices {
     #[must_use]
     pub fn with_guard(self, guard: Arc<dyn AddressGuard>) -> RenameServices {
         RenameServices { guard: Some(guard), ..self }
-    }
-
-    pub(crate) async fn has_feature(&self, feature: Feature) -> Result<bool, StoreError> {
-        self.mailstore.has_feature(feature).await
     }
 
     pub(crate) async fn migrating(&self) -> Result<Vec<AccountId>, StoreError> {

@@ -9,10 +9,10 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{
         AccountRecord, DomainRecord, PolicyKind, PolicySelection, PolicySubject,
-        SETTING_TRANSACTION_EPOCH, meta_list, meta_query, transaction_epoch,
+        SETTING_TRANSACTION_EPOCH, meta_list, transaction_epoch,
     },
 };
-use mailrook_types::{AccountId, Address, Domain, Feature};
+use mailrook_types::{AccountId, Address, Domain};
 
 use crate::{Link, Outcome};
 
@@ -44,8 +44,6 @@ pub(crate) struct DirectoryState {
     pub(crate) disabled_outside_filter: HashSet<String>,
     /// Addresses that must not get a new owner, with the reasons. The caller of `read` sets them.
     pub(crate) held_addresses: BTreeMap<Address, String>,
-    /// True if the cluster has `Feature::ExtendedLdapSync`. The caller of `read` sets it.
-    pub(crate) has_extended_sync: bool,
 }
 
 /// Values of the records that restrict an alias's senders, by the target of their key.
@@ -81,10 +79,6 @@ impl Account {
 /// Reads the directory's sync epoch, which detects writes by a concurrent sync. It must be read
 /// before everything that the plan depends on.
 pub(crate) async fn read_epoch(directory: &dyn AccountDirectory) -> Result<u64, Outcome> {
-    let settings = directory.read(meta_query::cluster_settings()).await?;
-    Feature::Transactions
-        .require(settings.feature_level)
-        .map_err(|disabled| Outcome::Failed(disabled.to_string()))?;
     let setting = directory.setting(SETTING_TRANSACTION_EPOCH).await?;
     Ok(transaction_epoch(setting))
 }
@@ -139,8 +133,7 @@ impl DirectoryState {
         link.is_group.then_some(link.id.as_str())
     }
 
-    /// Returns the IDs of the entries whose accounts were disabled below
-    /// `Feature::ExtendedLdapSync`.
+    /// Returns the IDs of the entries whose disabled accounts have no [`Disablement`] record.
     pub(crate) fn entries_disabled_without_record(&self) -> HashSet<&str> {
         let is_unrecorded = |account: &&Account| {
             !account.record.enabled && !self.disablements.contains_key(&account.record.id)

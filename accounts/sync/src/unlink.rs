@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use mailrook_directory::display_name::DisplayName;
 use mailrook_shared_state::policies;
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, SharedTables,
-    meta::{DirectoryEdit, PolicySubject, meta_query},
+    AccountDirectory, SharedTables,
+    meta::{DirectoryEdit, PolicySubject},
 };
-use mailrook_types::{Address, Feature};
+use mailrook_types::Address;
 
 use crate::{
     ChangeKind, Link, Outcome, Problem, Progress, Selection, SyncReport,
@@ -28,9 +28,7 @@ pub async fn unlink(
     let mut report = SyncReport::default();
     let result: Result<(), Outcome> = async {
         let epoch = read_epoch(directory).await?;
-        let mut state = DirectoryState::read(directory).await?;
-        let settings = directory.read(meta_query::cluster_settings()).await?;
-        state.has_extended_sync = settings.feature_level >= Feature::ExtendedLdapSync.level();
+        let state = DirectoryState::read(directory).await?;
         let steps = match selection {
             Selection::None => Vec::new(),
             Selection::All => unlink_all(&state),
@@ -61,7 +59,7 @@ pub async fn unlink(
 fn unlink_all(state: &DirectoryState) -> Vec<Step> {
     let accounts = state.accounts.values().filter(|one| one.entry_id().is_some());
     let aliases = state.aliases.values().filter(|one| one.link.is_some());
-    (accounts.map(|one| unlink_account(state, one)).chain(aliases.map(unlink_alias))).collect()
+    accounts.map(unlink_account).chain(aliases.map(unlink_alias)).collect()
 }
 
 fn unlink_named(
@@ -72,7 +70,7 @@ fn unlink_named(
     let mut steps = Vec::new();
     for key in BTreeSet::from_iter(addresses.iter().map(|address| state.key(address))) {
         let account = state.account_at(&key);
-        let account = account.and_then(|one| Some((one.entry_id()?, unlink_account(state, one))));
+        let account = account.and_then(|one| Some((one.entry_id()?, unlink_account(one))));
         let alias = state.aliases.get(&key);
         let link = alias.and_then(|alias| alias.link.as_ref());
         let (id, mut step) = match (account, alias, link) {
@@ -102,12 +100,12 @@ fn unlink_named(
     steps
 }
 
-fn unlink_account(state: &DirectoryState, account: &Account) -> Step {
+fn unlink_account(account: &Account) -> Step {
     let record = &account.record;
     let mut step = remove_link(PolicySubject::Account(record.id), &record.address);
     let link = account.link.as_ref();
     let name = link.and_then(|link| DisplayName::sanitize(link.value.name.as_deref()?));
-    if state.has_extended_sync && name.is_some() {
+    if name.is_some() {
         let change = DisplayName::change(record.id, name.as_ref());
         step.edits.push(DirectoryEdit::ChangePolicy(change));
     }

@@ -88,20 +88,10 @@ impl RequestHandler {
         &self,
         account: AccountId,
     ) -> Result<Vec<String>, AdminError> {
-        let (directory, tables) = (&*self.directory, &*self.tables);
         // The revocation does not need the list, so it goes ahead even if a shard is down.
         let list = self.browser_sessions(Some(account)).await;
-        let is_revoked = with_timeout(revoke_sessions(directory, account)).await?;
-        let sessions = match list {
-            Ok(list) => list.sessions,
-            Err(_) if is_revoked => Vec::new(),
-            Err(error) => return Err(error),
-        };
-        if !is_revoked {
-            for (_, session) in &sessions {
-                with_timeout(end_browser_session(directory, tables, session)).await?;
-            }
-        }
+        with_timeout(revoke_sessions(&*self.directory, account)).await?;
+        let sessions = list.map(|list| list.sessions).unwrap_or_default();
         Ok(sessions.iter().map(|(_, session)| browser_id(session)).collect())
     }
 

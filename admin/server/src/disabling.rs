@@ -113,7 +113,7 @@ impl RequestHandler {
         if record.enabled {
             return Ok(None);
         }
-        Ok(Disablement::in_force(&*self.directory, record.id).await?)
+        Ok(Some(Disablement::in_force(&*self.directory, record.id).await?))
     }
 
     /// Records that `by` disables the account.

@@ -74,7 +74,7 @@ impl SieveStore {
         Ok(current)
     }
 
-    /// Binds the targets that were stored without an account ID, as below [`Feature::Custody`].
+    /// Binds the targets that were stored without an account ID.
     pub async fn bind_forwarding(&self, account: AccountId) -> Result<(), SieveError> {
         let sieve = self.list(account).await?;
         let bound = self.with_bindings(sieve.forwarding.clone()).await?;
@@ -116,9 +116,6 @@ impl SieveStore {
         &self,
         mut forwarding: Forwarding,
     ) -> Result<Forwarding, StoreError> {
-        if forwarding.targets.is_empty() || !self.can_bind().await? {
-            return Ok(forwarding);
-        }
         for target in forwarding.targets.clone() {
             if forwarding.binding(&target).is_none() {
                 forwarding.bindings.extend(self.binding_for(target).await?);

@@ -5,7 +5,7 @@ use mailrook_store_api::{
     StoreError,
     shard::{ScriptId, SieveRefusal, limits::SCRIPTS_BYTES_MAX},
 };
-use mailrook_types::{Address, Feature, FeatureDisabled};
+use mailrook_types::Address;
 use thiserror::Error;
 
 /// Failure of a [`SieveStore`](crate::SieveStore) call. Nothing has changed, except perhaps after
@@ -57,9 +57,6 @@ pub enum SieveError {
     /// The account was removed: `accountNotFound`.
     #[error("the account does not exist")]
     NoSuchAccount,
-    /// Not all nodes support Sieve yet: `TRYLATER`; `forbidden`.
-    #[error("{}", FeatureDisabled(Feature::Sieve))]
-    NotSupportedYet,
     /// Any other permanent refusal: no code; `forbidden`.
     #[error("{0}")]
     Refused(String),
@@ -104,7 +101,7 @@ impl SieveError {
             SieveError::TooLarge(_) => Some("QUOTA/MAXSIZE"),
             SieveError::TooManyScripts => Some("QUOTA/MAXSCRIPTS"),
             SieveError::NoSpace => Some("QUOTA"),
-            SieveError::NotSupportedYet | SieveError::Store(_) => Some("TRYLATER"),
+            SieveError::Store(_) => Some("TRYLATER"),
             SieveError::InvalidName(_)
             | SieveError::InvalidScript(_)
             | SieveError::RefusedRedirect(..)

@@ -15,7 +15,7 @@ use mailrook_store_api::{
     StoreError,
     meta::{MetaRefusal, PolicyKey, PolicyKind, PolicySubject},
 };
-use mailrook_types::{AccountId, Address, Feature, Timestamp};
+use mailrook_types::{AccountId, Address, Timestamp};
 
 use crate::{Diagnostic, ScriptSelection, SieveError, SieveStore};
 
@@ -71,7 +71,7 @@ impl SieveStore {
         let owner = PolicySubject::Account(account);
         let written = names_in(vec![text.to_vec()]).await?;
         let addresses = self.addresses_in(&owner, &written).await?;
-        if written.is_empty() || !self.mailstore.has_feature(Feature::Policies).await? {
+        if written.is_empty() {
             return Ok(None);
         }
         let inherited = self.or_inherited(None, &owner).await?;
@@ -122,9 +122,6 @@ impl SieveStore {
         text: &[u8],
         save: impl Future<Output = Result<T, SieveError>>,
     ) -> Result<(T, Vec<Diagnostic>), SieveError> {
-        if !self.mailstore.has_feature(Feature::Policies).await? {
-            return Ok((save.await?, Vec::new()));
-        }
         for _ in 0..ATTEMPTS_MAX {
             let recorded = self.try_record_names(owner.clone(), text).await?;
             if let Some((lease, warnings)) = recorded {

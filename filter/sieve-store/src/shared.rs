@@ -9,7 +9,7 @@ use mailrook_store_api::{
         meta_query,
     },
 };
-use mailrook_types::{Domain, Feature};
+use mailrook_types::Domain;
 
 use crate::{Diagnostic, SharedScript, SieveError, SieveStore, check_script_name};
 
@@ -40,9 +40,6 @@ impl SieveStore {
         &self,
         domain: Option<&Domain>,
     ) -> Result<Vec<SharedScript>, StoreError> {
-        if !self.mailstore.has_feature(Feature::Sieve).await? {
-            return Ok(Vec::new());
-        }
         self.directory.read(meta_query::shared_scripts(domain.cloned())).await
     }
 
@@ -95,7 +92,6 @@ impl SieveStore {
         name: &str,
         text: Option<Vec<u8>>,
     ) -> Result<(), SieveError> {
-        self.require_level().await?;
         let put = meta_command::put_shared_script(domain.cloned(), name.to_owned(), text);
         let outcome = self.directory.write(put).await?;
         outcome.map_err(|refusal| SieveError::Refused(refusal.to_string()))

@@ -14,7 +14,7 @@ use mailrook_store_api::{
         limits::SCRIPTS_BYTES_MAX, shard_query,
     },
 };
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use tokio::sync::{Semaphore, watch};
 
 use crate::{
@@ -27,9 +27,6 @@ use crate::{
 const COMPILATIONS_MAX: usize = 2;
 
 /// Access to Sieve scripts, vacation and forwarding. Clones are cheap.
-///
-/// Below [`Feature::Sieve`], reads find nothing and changes fail with
-/// [`SieveError::NotSupportedYet`].
 #[derive(Clone)]
 pub struct SieveStore {
     pub(crate) mailstore: Arc<dyn Mailstore>,
@@ -142,9 +139,6 @@ impl SieveStore {
         account: AccountId,
         texts: ScriptSelection,
     ) -> Result<SieveSnapshot, SieveError> {
-        if !self.mailstore.has_feature(Feature::Sieve).await? {
-            return Ok(SieveSnapshot::default());
-        }
         let query = shard_query::sieve(account, texts);
         let snapshot = self.mailstore.read_account(account, query).await?;
         Ok(*snapshot.ok_or(SieveError::NoSuchAccount)?)
@@ -169,7 +163,6 @@ impl SieveStore {
     ) -> Result<(), SieveError> {
         check_script_name(name)?;
         self.check_size(size)?;
-        self.require_level().await?;
         let sieve = self.list(account).await?;
         let replaced = sieve.script(&ScriptRef::Name(name.to_owned()));
         if replaced.is_none() && sieve.scripts.len() as u64 >= self.config().scripts_max {
@@ -324,7 +317,6 @@ impl SieveStore {
         change: SieveChange,
         if_in_state: Option<u64>,
     ) -> Result<SieveChanged, SieveError> {
-        self.require_level().await?;
         if let SieveChange::Update { script, .. }
         | SieveChange::Activate(Some(script))
         | SieveChange::Delete(script) = &change
@@ -342,13 +334,6 @@ impl SieveStore {
                 Err(SieveError::Refused(refusal.to_string()))
             }
             Err(refusal) => Err(StoreError::Unavailable(refusal.to_string()).into()),
-        }
-    }
-
-    pub(crate) async fn require_level(&self) -> Result<(), SieveError> {
-        match self.mailstore.has_feature(Feature::Sieve).await? {
-            true => Ok(()),
-            false => Err(SieveError::NotSupportedYet),
         }
     }
 
@@ -388,16 +373,11 @@ impl SieveStore {
 
     /// Compiles on a blocking thread, without the limits that apply to users.
     pub(crate) async fn compile_unrestricted(&self, text: &[u8]) -> Result<Script, SieveError> {
-        let mut options = CompileOptions::default();
-        if !(self.mailstore.has_feature(Feature::UnicodeCasemap)).await? {
-            let comparator = mailrook_sieve::UNICODE_CASEMAP.to_owned();
-            options.disabled_extensions.push(comparator);
-        }
         let permit = Arc::clone(&self.compilations).acquire_owned().await;
         let text = text.to_vec();
         let compiling = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            mailrook_sieve::compile(&text, &options)
+            mailrook_sieve::compile(&text, &CompileOptions::default())
         });
         let compiled = compiling.await;
         let compiled = compiled.map_err(|error| StoreError::Internal(error.to_string()))?;

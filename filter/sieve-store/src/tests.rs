@@ -8,7 +8,7 @@ use mailrook_store_api::{
     meta::{MetaCommand, MetaReply, NewAccount, meta_command},
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{AccountId, Address, Domain, Feature, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, Timestamp};
 
 use super::*;
 
@@ -117,19 +117,6 @@ async fn refusals_have_managesieve_codes() {
     assert_eq!(code(store.have_space(ann, "b", u64::MAX).await), "QUOTA/MAXSIZE");
     cluster.set_reachable(false);
     assert_eq!(code(store.list(ann).await), "TRYLATER");
-}
-
-#[tokio::test]
-async fn changes_wait_for_the_feature_level() {
-    let (cluster, store, ann) = start(SieveConfig::default()).await;
-    cluster.set_level(Feature::Sieve.level() - 1);
-    let own = store.put(ann, "a", KEEP, None).await;
-    assert!(matches!(own, Err(SieveError::NotSupportedYet)));
-    let site = store.put_shared(None, BEFORE, KEEP).await;
-    assert!(matches!(site, Err(SieveError::NotSupportedYet)));
-    let queries = cluster.mail_queries();
-    assert_eq!(store.list(ann).await.unwrap(), AccountSieve::default());
-    assert_eq!(cluster.mail_queries(), queries);
 }
 
 #[test]
@@ -266,16 +253,6 @@ fn generated_forwarding_keeps_a_copy_only_on_request() {
     let is_kept = |action: &ActionKind| matches!(action, ActionKind::Store(_));
     assert!(run(&forwarding).iter().any(is_kept));
     assert_eq!(forwarding_script(&Forwarding::default()), None);
-}
-
-#[tokio::test]
-async fn unicode_casemap_is_refused_until_every_node_has_it() {
-    let (cluster, store, ann) = start(SieveConfig::default()).await;
-    let script = br#"require "comparator-i;unicode-casemap";"#;
-    store.check(ann, script).await.unwrap();
-    cluster.set_level(Feature::UnicodeCasemap.level() - 1);
-    let error = store.put(ann, "a", script, None).await.unwrap_err();
-    assert!(error.to_string().contains("unicode-casemap"), "{error}");
 }
 
 #[tokio::test]
@@ -450,16 +427,11 @@ async fn forwarding_follows_its_target_account_and_never_a_successor() {
 }
 
 #[tokio::test]
-async fn forwarding_is_stored_without_ids_below_level_14_and_bound_later() {
+async fn forwarding_without_ids_is_bound_later() {
     let (cluster, store, ann) = start(SieveConfig::default()).await;
-    cluster.set_level(Feature::Custody.level() - 1);
-    let to_bob = forward_to(&["bob@a.test"]);
-    let set = store.set_forwarding(ann, to_bob.clone(), None);
-    set.await.unwrap();
-    store.bind_forwarding(ann).await.unwrap();
-    assert_eq!(store.list(ann).await.unwrap().forwarding, to_bob);
-
-    cluster.set_level(Feature::Custody.level());
+    let unbound =
+        mailrook_store_api::shard::SieveChange::SetForwarding(forward_to(&["bob@a.test"]));
+    store.change(ann, unbound, None).await.unwrap();
     store.bind_forwarding(ann).await.unwrap();
     replace_bob(&cluster).await;
     store.bind_forwarding(ann).await.unwrap();

@@ -22,7 +22,7 @@ use mailrook_store_api::{
     meta::{Credential, CredentialScope, MetaCommand, MetaReply, NewAccount},
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{Address, Domain, Feature, Timestamp};
+use mailrook_types::{Address, Domain, Timestamp};
 use rustls::{RootCertStore, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream},
@@ -341,11 +341,6 @@ async fn an_unavailable_store_is_not_a_missing_script() {
         client.play(&format!("C: {command}\nS: NO (TRYLATER) ...")).await;
     }
     other.login("", "bob", "secret", "NO (TRYLATER) ...").await;
-    server.cluster.set_reachable(true);
-    server.cluster.set_level(Feature::Sieve.level() - 1);
-    let conversation = r#"C: PUTSCRIPT "a" "keep;"
-        S: NO (TRYLATER) "Sieve needs feature level ..."#;
-    client.play(conversation).await;
 }
 
 #[tokio::test]

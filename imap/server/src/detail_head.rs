@@ -143,9 +143,10 @@ mod tests {
         let many = format!("To: {}z@x\r\n\r\n", "a@x, ".repeat(150));
         for raw in [FULL, many.as_str(), ""] {
             let v4 = stored(raw);
-            let v3 = ParsedMessageDetail::decode(&v4).unwrap().encode();
-            let v2 = ParsedMessageDetail::without_thread_keys(&v3).unwrap();
-            let v1 = ParsedMessageDetail::without_preview(&v3).unwrap();
+            let parsed = ParsedMessageDetail::decode(&v4).unwrap();
+            let v3 = parsed.encode();
+            let v2 = ParsedMessageDetail { thread_keys: None, ..parsed.clone() }.encode();
+            let v1 = ParsedMessageDetail { preview: None, ..parsed }.encode();
             for stored in [v1, v2, v3, v4] {
                 let full = ParsedMessageDetail::decode(&stored).unwrap();
                 let head = DetailHead::decode(&stored).unwrap();

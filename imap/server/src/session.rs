@@ -40,8 +40,6 @@ pub(crate) struct ImapSession {
     pub(crate) stream: BufferedStream,
     pub(crate) framer: ImapFramer,
     pub(crate) account: Option<LoggedInAccount>,
-    /// True if all nodes supported ACLs and annotations at login time.
-    pub(crate) has_sharing: bool,
     /// Configured namespaces of the last login.
     pub(crate) client_names: Option<Box<ClientNames>>,
     /// Selected mailbox. Boxed, because with some clients most sessions never select one.
@@ -254,7 +252,6 @@ impl ImapSession {
             stream,
             framer: ImapFramer::new(),
             account: None,
-            has_sharing: false,
             client_names: None,
             selected: None,
             enabled: EnabledExtensions::default(),
@@ -288,16 +285,6 @@ impl ImapSession {
     /// Account of the session; an error before the login.
     pub(crate) fn account(&mut self) -> Result<&mut LoggedInAccount, TaggedResponse> {
         self.account.as_mut().ok_or_else(|| TaggedResponse::bad("log in first"))
-    }
-
-    /// Fails as if the command were unknown when the feature level is below
-    /// [`Feature::Sharing`](mailrook_types::Feature::Sharing).
-    pub(crate) fn require_sharing(&mut self) -> Result<(), TaggedResponse> {
-        self.account()?;
-        match self.has_sharing {
-            true => Ok(()),
-            false => Err(TaggedResponse::bad("unknown command")),
-        }
     }
 
     /// Selected mailbox; an error if there is none.

@@ -6,7 +6,7 @@ mod guest;
 use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
-use mailrook_namespaces::{NewNameError, check_new_name};
+use mailrook_namespaces::check_new_name;
 pub(crate) use mailrook_sharing::guest_access::{
     OTHER_USERS, permitted_flags, permitted_system_flags,
 };
@@ -179,7 +179,6 @@ impl ImapSession {
         };
         match check_new_name(&target.name, layout.as_ref()) {
             Ok(()) => Ok(target),
-            Err(NewNameError::Reserved) if !self.has_sharing => Ok(target),
             Err(why) => {
                 Err(TaggedResponse::no(why.to_string()).with_code(ImapResponseCode::Cannot).into())
             }
@@ -197,9 +196,7 @@ impl ImapSession {
     ) -> Result<MailboxTarget, CommandError> {
         let name = MailboxName::parse(name)?;
         let own = self.account()?.id;
-        let Some((address, mailbox)) =
-            parse_shared_name(name.as_str()).filter(|_| self.has_sharing)
-        else {
+        let Some((address, mailbox)) = parse_shared_name(name.as_str()) else {
             return Ok(MailboxTarget::own(own, name));
         };
         let mailbox = MailboxName::parse(mailbox)?;
@@ -261,7 +258,7 @@ impl ImapSession {
     ) -> Result<Vec<AccessibleMailbox>, CommandError> {
         let mut found = Vec::new();
         let context = Arc::clone(&self.context);
-        let Some(tables) = context.shared_tables().filter(|_| self.has_sharing) else {
+        let Some(tables) = context.shared_tables() else {
             return Ok(found);
         };
         let user = self.own_record().await?;

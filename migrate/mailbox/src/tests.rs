@@ -13,8 +13,8 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    AccountId, Address, Domain, Feature, Flags, MailboxName, ModSeq, Rights, SystemFlags,
-    Timestamp, Uid, UidSet, UidValidity,
+    AccountId, Address, Domain, Flags, MailboxName, ModSeq, Rights, SystemFlags, Timestamp, Uid,
+    UidSet, UidValidity,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -165,18 +165,6 @@ async fn a_deposed_worker_and_an_import_are_refused() {
     assert_eq!(import.fence().await, Ok(Some(later)));
     let refused = open_inbox(&import).await.unwrap_err().to_string();
     assert!(refused.contains("being migrated"), "{refused}");
-}
-
-#[tokio::test]
-async fn below_the_feature_level_only_reading_works() {
-    let (cluster, stores, account) = start().await;
-    cluster.set_level(Feature::Adoption.level() - 1);
-    let mail = AccountMail::open(stores, account);
-    let refused = open_inbox(&mail).await.unwrap_err().to_string();
-    assert!(refused.contains("mailrook cluster upgrade"), "{refused}");
-    let folder = &mail.folders().await.unwrap().folders[0];
-    assert_eq!(mail.uidls(folder, None).await, Ok(Vec::new()));
-    assert_eq!(mail.acl(folder).await, Ok(Vec::new()));
 }
 
 #[tokio::test]

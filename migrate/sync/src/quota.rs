@@ -5,7 +5,7 @@ use std::time::Duration;
 use mailrook_limits::quota::{Allowance, effective_limit};
 use mailrook_migrate_mailbox::AccountMail;
 use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, QuotaLimit};
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use tokio::time::timeout;
 
 use crate::{
@@ -53,9 +53,7 @@ impl Pass<'_> {
             messages: limit.messages.map(reduce),
         };
         let folders = self.mail.folders().await?.folders;
-        if fills(near, folders.iter().map(|it| (it.size_bytes, it.messages)))
-            && self.stores.mailstore.has_feature(Feature::QuotaAllowances).await?
-        {
+        if fills(near, folders.iter().map(|it| (it.size_bytes, it.messages))) {
             let retained = measure_retained(&self.mail).await?;
             set_allowance(self.stores, self.account, retained).await?;
         }

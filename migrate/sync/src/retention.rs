@@ -11,7 +11,7 @@ use mailrook_migrate_mailbox::{
     AccountMail, AddOutcome, Folder, ForeignMessage, MailError, MessageOrigin, UidChoice,
 };
 use mailrook_sieve_store::ScriptRef;
-use mailrook_types::{AccountId, Feature, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
+use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
 
 use crate::{
     Exceptions, Finding, SyncError, SyncItem, SyncStores,
@@ -242,33 +242,15 @@ impl Pass<'_> {
         self.report_retained().await
     }
 
-    /// Notes that there is retained mail. Fails if it fills a quota from which it cannot be exempted.
+    /// Notes that there is retained mail.
     async fn report_retained(&mut self) -> Result<(), Fault> {
-        let mut folders = self.mail.folders().await?.folders;
-        folders.retain(|folder| is_retained(&folder.name));
-        if folders.is_empty() {
+        let folders = self.mail.folders().await?.folders;
+        if !folders.iter().any(|folder| is_retained(&folder.name)) {
             return Ok(());
         }
         let reason =
             "mail that was deleted on the old server stays here until the migration is finished";
         self.report.note(SyncItem::Folder(RETAINED.to_owned()), reason);
-        if self.stores.mailstore.has_feature(Feature::QuotaAllowances).await? {
-            return Ok(());
-        }
-        let usage = self.stores.mailstore.quota(self.account).await?.unwrap_or_default();
-        let bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
-        let messages: u64 = folders.iter().map(|folder| folder.messages).sum();
-        let fills = |limit: Option<u64>, used: u64, retained: u64| {
-            limit.is_some_and(|limit| used >= limit && used.saturating_sub(retained) < limit)
-        };
-        if fills(usage.limit.storage_bytes, usage.storage_bytes, bytes)
-            || fills(usage.limit.messages, usage.messages, messages)
-        {
-            return Err(Fault::Item(
-                "it fills the account's quota; raise the quota until the migration is finished"
-                    .to_owned(),
-            ));
-        }
         Ok(())
     }
 

@@ -257,9 +257,7 @@ impl ActiveJob {
         faults.fetch_add(generated.faults, Ordering::Relaxed);
         if generated.mail.is_some() {
             add(&shared.metrics.notices);
-        } else if dsn.recipients.iter().any(|line| line.action == DsnAction::Failed)
-            && shared.queue.has_custody().await.unwrap_or(false)
-        {
+        } else if dsn.recipients.iter().any(|line| line.action == DsnAction::Failed) {
             let id = format!("{}-r", attempt.job.envelope.log_id);
             let text = "undeliverable: no bounce could be generated, so the message is held";
             shared.settings.tracer.note(&id, "held", text);

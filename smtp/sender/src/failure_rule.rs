@@ -15,8 +15,6 @@ use mailrook_types::{Address, ReversePath};
 pub enum LastResort {
     /// The store has not been asked, or did not answer.
     Unknown,
-    /// None: the cluster is below [`Feature::Custody`](mailrook_types::Feature::Custody).
-    Unsupported,
     /// The queue, which can hold the message.
     Queue,
     /// The mailbox of the account that forwarded the message, which has this address.
@@ -36,7 +34,7 @@ pub enum FailureAction {
     Hold(NoBounceReason),
     /// Drop this bounce. The queue holds its original as undeliverable instead.
     HoldOriginal,
-    /// Drop the copy.
+    /// Drop the copy of a message that this cluster generated.
     Drop(NoBounceReason),
 }
 
@@ -66,9 +64,9 @@ pub fn failure_action(
     match (last_resort, no_bounce_reason(envelope, recipient)) {
         (LastResort::Unknown, _) => FailureAction::Retry,
         (LastResort::Owner(owner), _) => FailureAction::Return(owner.clone()),
-        (_, None) => FailureAction::Bounce,
-        (LastResort::Queue, Some(reason)) if !is_generated(envelope) => FailureAction::Hold(reason),
-        (_, Some(reason)) => FailureAction::Drop(reason),
+        (LastResort::Queue, None) => FailureAction::Bounce,
+        (LastResort::Queue, Some(reason)) if is_generated(envelope) => FailureAction::Drop(reason),
+        (LastResort::Queue, Some(reason)) => FailureAction::Hold(reason),
     }
 }
 
@@ -144,15 +142,12 @@ mod tests {
         let (owner, origin) = (address("user@example.test"), QueuedMessageOrigin::Forward);
         let (to_owner, returned) = (LastResort::Owner(owner.clone()), FailureAction::Return(owner));
         assert_eq!(action(|_, _| {}, origin, &to_owner), returned);
-        for last_resort in [LastResort::Queue, LastResort::Unsupported] {
-            assert_eq!(action(|_, _| {}, origin, &last_resort), FailureAction::Bounce);
-        }
+        assert_eq!(action(|_, _| {}, origin, &LastResort::Queue), FailureAction::Bounce);
         for (edit, reason) in NO_BOUNCE {
             assert_eq!(action(edit, origin, &to_owner), returned);
             for (last_resort, expected) in [
                 (LastResort::Queue, FailureAction::Hold(reason)),
                 (LastResort::Unknown, FailureAction::Retry),
-                (LastResort::Unsupported, FailureAction::Drop(reason)),
             ] {
                 assert_eq!(action(edit, origin, &last_resort), expected);
             }

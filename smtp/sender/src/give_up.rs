@@ -11,9 +11,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
     MailQueue, StoreError,
     shard::{
-        ClaimedDeliveryJob, DeduplicationKey, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo,
-        DeliveryJobState, EnqueueAckConfirmation, HoldReason, JobReportOutcome, QueuedMessageId,
-        QueuedMessageInfo, QueuedRecipient,
+        ClaimedDeliveryJob, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, DeliveryJobState,
+        HoldReason, JobReportOutcome, QueuedMessageId, QueuedMessageInfo, QueuedRecipient,
     },
 };
 use mailrook_types::{ShardId, Timestamp};
@@ -50,8 +49,6 @@ struct MessageResult {
     replaced: u32,
     under_way: u32,
     reported: u32,
-    /// Confirmations to send to the queue for the bounces that were enqueued.
-    queued: Vec<EnqueueAckConfirmation>,
 }
 
 /// Removes jobs from a shard, at most as many as fit in one change, and bounces them (RFC 3464). A
@@ -85,11 +82,6 @@ pub async fn give_up_jobs(
         true => 0,
         false => queue.change_jobs(shard, ready, DeliveryJobAction::Delete).await?,
     };
-    let queued = dependencies.iter().flat_map(|part| part.queued.clone()).collect();
-    if let Err(error) = queue.confirm_enqueue_acks(queued).await {
-        // The deduplication keys of the bounces expire on their own.
-        tracing::debug!(%error, "cannot remove the deduplication keys of the bounces for removed queue jobs");
-    }
     Ok(GiveUpResult {
         removed: removed + dependencies.iter().map(|part| part.replaced).sum::<u32>(),
         reported: dependencies.iter().map(|part| part.reported).sum(),
@@ -133,7 +125,7 @@ async fn report(
         match dsn_address(&job.envelope) {
             Ok(to) if !lines.is_empty() => {
                 let dsn = PendingDsn { to: to.clone(), recipients: lines };
-                bounce(&failed, &dsn, &last_resort, &mut part).await?;
+                bounce(&failed, &dsn, &mut part).await?;
             }
             _ => part.ready.push(job.id),
         }
@@ -145,7 +137,6 @@ async fn report(
 async fn bounce(
     failed: &FailedJob<'_>,
     dsn: &PendingDsn,
-    last_resort: &LastResort,
     part: &mut MessageResult,
 ) -> Result<(), StoreError> {
     let (queue, shard, job) = (failed.queue, failed.shard, failed.job);
@@ -154,20 +145,13 @@ async fn bounce(
     let mail = generated.await.mail;
     let mail =
         mail.ok_or_else(|| StoreError::Internal(format!("cannot generate a bounce for {id}")))?;
-    if *last_resort == LastResort::Unsupported {
-        let key = give_up_report_key(shard, job);
-        let queued = queue.enqueue(mail, Some(key), None).await?;
-        part.queued.extend(queued.confirmations);
-        part.ready.push(job.id);
-    } else {
-        match queue.bounce_held_job(shard, job.id, mail).await? {
-            JobReportOutcome::Applied => part.replaced += 1,
-            // Another process removed the job first.
-            JobReportOutcome::JobNotFound => return Ok(()),
-            JobReportOutcome::ClaimLost | JobReportOutcome::BodyMissing => {
-                part.under_way += 1;
-                return Ok(());
-            }
+    match queue.bounce_held_job(shard, job.id, mail).await? {
+        JobReportOutcome::Applied => part.replaced += 1,
+        // Another process removed the job first.
+        JobReportOutcome::JobNotFound => return Ok(()),
+        JobReportOutcome::ClaimLost | JobReportOutcome::BodyMissing => {
+            part.under_way += 1;
+            return Ok(());
         }
     }
     part.reported += 1;
@@ -209,18 +193,6 @@ fn as_claimed(shown: &QueuedMessageInfo, job: &DeliveryJobInfo) -> ClaimedDelive
     }
 }
 
-/// Deduplication key for the bounce of a removed job. It covers the message, because a recovered
-/// shard may reuse a job number.
-fn give_up_report_key(shard: ShardId, job: &ClaimedDeliveryJob) -> DeduplicationKey {
-    let mut hasher = blake3::Hasher::new_derive_key("mailrook given up report 1");
-    hasher.update(&shard.0.to_le_bytes());
-    hasher.update(&job.id.message.0.to_le_bytes());
-    hasher.update(&job.id.number.to_le_bytes());
-    hasher.update(&job.envelope.received.0.to_le_bytes());
-    hasher.update(&job.hash.0);
-    DeduplicationKey(*hasher.finalize().as_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -232,7 +204,7 @@ mod tests {
         },
     };
     use mailrook_store_memory::MemoryCluster;
-    use mailrook_types::{Feature, ReversePath, StoreClientId};
+    use mailrook_types::{ReversePath, StoreClientId};
 
     use super::*;
     use crate::testing::{domain, envelope, recipient};
@@ -328,23 +300,6 @@ mod tests {
         let (_, text) = &queued(&twin).await[0];
         assert!(text.contains("Subject: x\r\n"), "{text}");
         assert!(!text.contains("\r\ntext\r\n"), "{text}");
-    }
-
-    /// Simulates a process that dies between the report and the removal of the job, which are
-    /// separate steps below the feature level of custody.
-    #[tokio::test]
-    async fn begun_twice_it_is_reported_once() {
-        let twin = MemoryCluster::new();
-        twin.set_level(Feature::Custody.level() - 1);
-        let job = queue(&twin, envelope(), vec![recipient("r@remote.test")]).await;
-        let store: Arc<dyn MailQueue> = Arc::new(twin.clone());
-        store.change_jobs(SHARD, vec![job], DeliveryJobAction::Hold).await.unwrap();
-        let shown = store.queued_message(SHARD, job.message).await.unwrap().unwrap();
-        let half = report(&store, &reporter(), SHARD, &shown, &[job]).await;
-        assert_eq!(half.unwrap().reported, 1);
-        assert_eq!(queued(&twin).await.len(), 2);
-        assert_eq!(ask(&twin, &[job]).await.unwrap().removed, 1);
-        assert_eq!(queued(&twin).await.len(), 1);
     }
 
     #[tokio::test]

@@ -51,9 +51,6 @@ impl FailedJob<'_> {
 
     /// Finds the place that can keep the message.
     pub(crate) async fn last_resort(&self) -> Result<LastResort, StoreError> {
-        if !self.queue.has_custody().await? {
-            return Ok(LastResort::Unsupported);
-        }
         let owner = match &self.generator.return_paths {
             Some(paths) => paths.forward_owner(&self.job.envelope).await?,
             None => None,

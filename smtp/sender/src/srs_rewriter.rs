@@ -3,9 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_shared_state::{
-    Codec, Setting, Swap, Table, table_ids::FORWARDED_SENDERS, too_many_conflicts,
-};
+use mailrook_shared_state::{Codec, Setting, Table, table_ids::FORWARDED_SENDERS};
 use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, meta::RecipientResolution};
 use mailrook_types::{Address, Domain, ReversePath, Timestamp};
 use parking_lot::Mutex;
@@ -20,15 +18,8 @@ const KEYS: Setting<'static, Vec<u8>> = Setting::new("srs-keys", Codec::BYTES);
 /// Senders that are too long for an SRS address.
 const SENDERS: Table<String> = Table::new(FORWARDED_SENDERS, Codec::TEXT).discarding_undecodable();
 
-/// Holds [`FIRST_KEY`].
-const ELECTION: Table<Vec<u8>> = Table::new(FORWARDED_SENDERS, Codec::BYTES);
-
 /// Time for which the SRS keys are cached.
 const KEYS_CACHE_LIFETIME: Duration = Duration::from_secs(600);
-
-/// Table entry through which nodes agree on the initial key, and its lifetime.
-const FIRST_KEY: &[u8] = b"first srs key";
-const FIRST_KEY_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Lifetime of a stored sender: a few days longer than that of its SRS address.
 const SENDER_LIFETIME: Duration = Duration::from_secs(28 * 86_400);
@@ -162,25 +153,15 @@ impl SrsRewriter {
         Ok((!keys.is_empty()).then_some(keys))
     }
 
-    /// Creates the initial SRS key. Several nodes may do so concurrently: the first write to a
-    /// cluster-wide table wins, and each node copies that key to the directory setting. The table
-    /// is needed because settings have no atomic conditional write below feature level 14.
+    /// Creates the initial SRS key. If several nodes do so concurrently, the first write wins.
     async fn create_key(&self) -> Result<Arc<[SrsKey]>, StoreError> {
         let mut own = [0; 32];
         getrandom::fill(&mut own).map_err(|error| {
             StoreError::Internal(format!("cannot generate random bytes: {error}"))
         })?;
-        let own = own.to_vec();
-        let expires = Some(Timestamp::now().saturating_add(FIRST_KEY_LIFETIME));
-        let put = ELECTION.compare_and_put(FIRST_KEY, None, &own, expires);
-        let agreed = match put.apply(&*self.tables).await? {
-            Swap::Written => own,
-            Swap::Conflict(first) => first.ok_or_else(too_many_conflicts)?,
-        };
-        // If this process stalled after finding no key, it must not overwrite a newer one.
         let keep_or_insert = |keys: Option<Vec<u8>>| {
-            let keys = keys.filter(|keys| keys.len() >= agreed.len());
-            Ok(keys.or_else(|| Some(agreed.clone())))
+            let keys = keys.filter(|keys| keys.len() >= own.len());
+            Ok(keys.or_else(|| Some(own.to_vec())))
         };
         match KEYS.update(&*self.directory, keep_or_insert).await {
             Ok(_) => {}

@@ -6,9 +6,7 @@ use mailrook_shard::{
     AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch, BodySource, MailboxRef,
     MailboxStatus, NewMessage, ReplacementMessage, StoredUidl, UidChoice, adoption_query,
 };
-use mailrook_types::{
-    AccountId, Feature, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidValidity,
-};
+use mailrook_types::{AccountId, Flags, MailboxId, ModSeq, Timestamp, Uid, UidValidity};
 
 use crate::{Mailstore, MailstoreCalls, PreparedMessage, StoreError};
 
@@ -62,15 +60,10 @@ impl dyn Mailstore {
         &self,
         account: AccountId,
     ) -> Result<Option<(MailboxStatus, ModSeq)>, StoreError> {
-        if !self.has_feature(Feature::Adoption).await? {
-            let status = self.status(account, MailboxRef::Name(MailboxName::inbox()));
-            return Ok(status.await?.map(|status| (status, ModSeq::ZERO)));
-        }
         self.read_account(account, adoption_query::maildrop(account)).await
     }
 
     /// Returns the next page of stored UIDLs after a UID, ascending; empty after the last page.
-    /// Requires [`Feature::Adoption`].
     pub async fn uidls(
         &self,
         account: AccountId,

@@ -5,13 +5,12 @@ use mailrook_shard::{
     limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
     shard_query,
 };
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 
 use crate::{Mailstore, MailstoreCalls, StoreError};
 
 impl dyn Mailstore {
-    /// Returns one page of an account's cards; `None` if the account does not exist. Below
-    /// [`Feature::Contacts`], no account has cards.
+    /// Returns one page of an account's cards; `None` if the account does not exist.
     ///
     /// # Errors
     /// The store cannot be reached.
@@ -20,9 +19,6 @@ impl dyn Mailstore {
         account: AccountId,
         query: ContactsQuery,
     ) -> Result<Option<ContactsPage>, StoreError> {
-        if !self.has_feature(Feature::Contacts).await? {
-            return Ok(Some(ContactsPage::default()));
-        }
         self.read_account(account, shard_query::contacts(account, query)).await
     }
 

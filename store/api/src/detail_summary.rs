@@ -1,7 +1,6 @@
 //! Header fields and attachment sizes in a message's details, so that a listing reads no body.
 //!
-//! Version 4 of the details is version 3 with a [`DetailSummary`] after the thread keys. It is
-//! stored from [`Feature::DetailSummaries`](mailrook_types::Feature::DetailSummaries).
+//! Version 4 of the details is version 3 with a [`DetailSummary`] after the thread keys.
 
 mod field_names;
 #[cfg(test)]
@@ -65,13 +64,6 @@ impl<'a> DetailSummary<'a> {
             let size = u32::from_le_bytes(size);
             (u32::from_le_bytes(start), u64::from(size))
         })
-    }
-
-    /// Converts stored details to the format used below feature level 15.
-    pub fn remove_from(detail: &mut Vec<u8>) {
-        if let Some((keys, _, rest)) = split(detail) {
-            *detail = [&[V3][..], keys, rest].concat();
-        }
     }
 }
 

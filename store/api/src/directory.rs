@@ -67,7 +67,7 @@ pub trait AccountDirectory: Send + Sync + 'static {
         Box::pin(async move { Ok(resolution.await? != RecipientResolution::NotLocal) })
     }
 
-    /// Looks up a local domain. Finds none below the feature level of alias domains.
+    /// Looks up a local domain.
     fn domain_record<'a>(&'a self, domain: &Domain) -> StoreFuture<'a, Option<DomainRecord>> {
         Box::pin(self.read(meta_query::domain(domain.clone())))
     }

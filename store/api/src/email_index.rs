@@ -13,8 +13,7 @@ impl dyn Mailstore {
     /// messages, once; progress is kept if the caller is cancelled. Concurrent calls are safe.
     ///
     /// # Errors
-    /// The store cannot be reached, or is below the level of
-    /// [`Feature::Emails`](mailrook_types::Feature::Emails).
+    /// The store cannot be reached.
     pub async fn index_emails(&self, account: AccountId) -> Result<(), StoreError> {
         let mut sequence = self.open_operation_sequence().await?;
         while !self.index_some_emails(&mut sequence, account).await? {}

@@ -45,9 +45,7 @@ pub use adoption::AdoptionRequest;
 pub use body_prefetcher::BodyPrefetcher;
 pub use bulk_pool::BulkPool;
 pub use calls::{DirectoryCalls, MailstoreCalls, PendingCall, PendingOperation, QueueCalls};
-pub use chunk_codec::{
-    ATTACHMENT_LEN_MIN, copy_body_range, decode_body_range, decompress_chunk, to_legacy_chunk,
-};
+pub use chunk_codec::{ATTACHMENT_LEN_MIN, copy_body_range, decode_body_range, decompress_chunk};
 pub use contacts::batch_card_writes;
 pub use detail_summary::DetailSummary;
 pub use directory::AccountDirectory;

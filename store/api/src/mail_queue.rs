@@ -284,8 +284,7 @@ pub trait MailQueue: Send + Sync + 'static {
         Box::pin(self.write_queue(shard, queue_command::change(jobs, change)))
     }
 
-    /// Puts jobs on hold, and returns the number of jobs that changed. Without
-    /// [custody](MailQueue::has_custody), owner and reason are not recorded.
+    /// Puts jobs on hold, and returns the number of jobs that changed.
     fn hold_jobs(
         &self,
         shard: ShardId,
@@ -295,8 +294,7 @@ pub trait MailQueue: Send + Sync + 'static {
         Box::pin(self.write_queue(shard, queue_command::hold(jobs, hold)))
     }
 
-    /// Changes chosen recipients of jobs atomically. Requires
-    /// [`Feature::JobEdits`](mailrook_types::Feature::JobEdits).
+    /// Changes chosen recipients of jobs atomically.
     fn edit_jobs(
         &self,
         shard: ShardId,
@@ -307,7 +305,7 @@ pub trait MailQueue: Send + Sync + 'static {
     }
 
     /// Deletes those of the jobs that have been held as undeliverable since before `held_before`,
-    /// and returns them. Requires [custody](MailQueue::has_custody).
+    /// and returns them.
     fn expire_jobs(
         &self,
         shard: ShardId,
@@ -317,8 +315,7 @@ pub trait MailQueue: Send + Sync + 'static {
         Box::pin(self.write_queue(shard, queue_command::expire(jobs, held_before)))
     }
 
-    /// Lists the jobs that are held as undeliverable, oldest hold first. Requires
-    /// [custody](MailQueue::has_custody).
+    /// Lists the jobs that are held as undeliverable, oldest hold first.
     fn undeliverable_jobs(
         &self,
         shard: ShardId,
@@ -330,7 +327,7 @@ pub trait MailQueue: Send + Sync + 'static {
 
     /// Atomically replaces a held job with its bounce, which keeps the original. Returns
     /// [`JobReportOutcome::ClaimLost`], and changes nothing, if the job is not held or is being
-    /// attempted. Requires [custody](MailQueue::has_custody).
+    /// attempted.
     fn bounce_held_job(
         &self,
         shard: ShardId,

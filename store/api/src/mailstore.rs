@@ -73,8 +73,7 @@ pub trait Mailstore: Send + Sync + 'static {
         append: AppendRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
-    /// Appends a message and expunges the one that it replaces in the same step (RFC 8508). Refused
-    /// below [`Feature::Replace`].
+    /// Appends a message and expunges the one that it replaces in the same step (RFC 8508).
     fn replace<'a>(
         &'a self,
         sequence: &'a mut OperationTracker,
@@ -83,8 +82,7 @@ pub trait Mailstore: Send + Sync + 'static {
         append: AppendRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
-    /// Adds messages from a backup to a mailbox: all or none. From
-    /// [`Feature::RestoredUids`] on, they keep their UIDs unless the
+    /// Adds messages from a backup to a mailbox: all or none. They keep their UIDs unless the
     /// mailbox's UIDNEXT has passed them.
     fn restore<'a>(
         &'a self,
@@ -263,9 +261,6 @@ pub enum MaildropLockOutcome {
     Done,
     /// Another session holds the lock.
     InUse,
-    /// Not all nodes support cluster-wide maildrop locks yet. Each process still allows only one
-    /// session of an account at a time.
-    NotSupportedYet,
 }
 
 /// Messages to append to one mailbox.
@@ -440,14 +435,13 @@ impl dyn Mailstore {
         self.read_account(account, call).await
     }
 
-    /// Lists the mailboxes and subscriptions whose names begin with `prefix`. The result may
-    /// include others: below [`Feature::ShortReads`], the prefix is ignored.
+    /// Lists the mailboxes and subscriptions whose names begin with `prefix`.
     pub async fn mailboxes_by_prefix(
         &self,
         account: AccountId,
         prefix: &str,
     ) -> Result<Option<MailboxList>, StoreError> {
-        if prefix.is_empty() || !self.has_feature(Feature::ShortReads).await? {
+        if prefix.is_empty() {
             return self.mailboxes(account).await;
         }
         let call = shard_query::mailboxes_by_prefix(account, prefix.to_owned());
@@ -475,7 +469,7 @@ impl dyn Mailstore {
     }
 
     /// Returns the messages, optionally restricted to `uids`, that have all the flags in `with` and
-    /// none in `without`. Requires [`Feature::ShortReads`].
+    /// none in `without`.
     pub async fn uids_by_flags(
         &self,
         account: AccountId,
@@ -487,8 +481,7 @@ impl dyn Mailstore {
         self.read_account(account, call).await
     }
 
-    /// Returns a superset of the messages that have a keyword. Requires
-    /// [`Feature::KeywordSearch`].
+    /// Returns a superset of the messages that have a keyword.
     pub async fn keyword_candidates(
         &self,
         account: AccountId,
@@ -653,8 +646,7 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns emails by ID, in the given order; unknown IDs are omitted. Requires
-    /// [`Feature::Emails`], as do the following methods.
+    /// Returns emails by ID, in the given order; unknown IDs are omitted.
     ///
     /// The details of one email can reach 300 KiB, so request details in small batches.
     pub async fn emails(

@@ -131,7 +131,7 @@ impl PreparedMessage {
         self.hash
     }
 
-    /// Chunks as they are sent to a shard at the newest feature level.
+    /// Chunks as they are sent to a shard.
     pub fn chunks(&self) -> &[BodyChunk] {
         &self.chunks
     }
@@ -183,14 +183,12 @@ pub struct ParsedMessageDetail {
     /// The date of the `Date` field, if it can be read.
     pub sent: Option<SentDate>,
     /// Beginning of the message text (RFC 8970); empty if there is none. `None` for messages stored
-    /// below [`Feature::Previews`](mailrook_types::Feature::Previews).
+    /// in version 1 of the format.
     pub preview: Option<String>,
     /// IDs of the messages that this one refers to, see
-    /// [`ThreadingHeaders`](mailrook_mime::ThreadingHeaders). Stored since the same feature level
-    /// as the preview.
+    /// [`ThreadingHeaders`](mailrook_mime::ThreadingHeaders). Stored together with the preview.
     pub references: Option<Vec<Box<[u8]>>>,
-    /// Keys that determine the message's thread. Stored since
-    /// [`Feature::Emails`](mailrook_types::Feature::Emails).
+    /// Keys that determine the message's thread. `None` before version 3 of the format.
     pub thread_keys: Option<Vec<u64>>,
 }
 
@@ -257,26 +255,6 @@ impl ParsedMessageDetail {
             }
             _ => StoredMessageDetail::V1 { envelope, structure, sent },
         })
-    }
-
-    /// Converts the stored form to the format used below feature level 10.
-    ///
-    /// # Errors
-    /// Fails if the bytes are not valid encoded message details.
-    pub fn without_preview(bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
-        let mut detail = ParsedMessageDetail::decode(bytes)?;
-        detail.preview = None;
-        Ok(detail.encode())
-    }
-
-    /// Converts the stored form to the format used below feature level 12.
-    ///
-    /// # Errors
-    /// Fails if the bytes are not valid encoded message details.
-    pub fn without_thread_keys(bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
-        let mut detail = ParsedMessageDetail::decode(bytes)?;
-        detail.thread_keys = None;
-        Ok(detail.encode())
     }
 
     /// Decodes the details of a recipient's copy, as readers see it: a missing `Date`, `From` or
@@ -371,7 +349,8 @@ mod tests {
             };
             same(stored());
             // What an older version derived is not enough.
-            let older = ParsedMessageDetail::without_thread_keys(&prepared.detail).unwrap();
+            let detail = ParsedMessageDetail::decode(&prepared.detail).unwrap();
+            let older = ParsedMessageDetail { thread_keys: None, ..detail }.encode();
             same(NewMessageBody { detail: older, crlf_growth: 0, ..stored() });
             let refused = |stored| match PreparedMessage::from_stored(stored) {
                 Err(StoreError::Unacceptable(_)) => {}
@@ -405,11 +384,10 @@ mod tests {
         let detail = ParsedMessageDetail::decode(&stored).unwrap();
         assert_eq!(detail.thread_keys, Some(keys));
         assert_eq!(add_summary(detail.encode(), raw, &detail.structure), stored);
-        // Older programs read what they know.
-        let older = ParsedMessageDetail::without_thread_keys(&stored).unwrap();
+        let expected = ParsedMessageDetail { thread_keys: None, ..detail };
+        let older = expected.encode();
         assert_eq!(older[0], 1);
         assert_eq!(read_thread_keys(&older), None);
-        let expected = ParsedMessageDetail { thread_keys: None, ..detail };
         assert_eq!(ParsedMessageDetail::decode(&older), Ok(expected));
     }
 

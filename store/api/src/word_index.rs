@@ -35,8 +35,7 @@ pub enum WordRequest {
     /// Reads the extracted text of a message. Answered by [`WordReply::Texts`].
     Texts(MessageId),
     /// Reads the extracted text of messages with these bodies, for another replica's index. A node
-    /// that extracts answers with [`WordReply::Extracted`]. Since
-    /// [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    /// that extracts answers with [`WordReply::Extracted`].
     Extracted(Vec<(MessageId, BlobHash)>),
 }
 

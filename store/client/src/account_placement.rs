@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 
 use mailrook_budget::sizing::MemoryShare;
-use mailrook_limits::quota::{UNLIMITED, effective_limit};
+use mailrook_limits::quota::effective_limit;
 use mailrook_limits::retention::RetentionPolicy;
 use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal,
     QuotaLimit, shard_command,
 };
-use mailrook_meta::{AccountRecord, MetaCommand, meta_query};
+use mailrook_meta::{AccountRecord, meta_query};
 use mailrook_store_api::{StoreError, default_mailboxes};
-use mailrook_types::{AccountId, Domain, Feature, ShardId};
+use mailrook_types::{AccountId, Domain, ShardId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -118,10 +118,7 @@ impl StoreClient {
     /// completes it. Returns false if the shard reports that the account was removed after `record`
     /// was read.
     pub(crate) async fn create_on_shard(&self, record: &AccountRecord) -> Result<bool, StoreError> {
-        let policy = match self.is_enabled(Feature::KeptMail).await? {
-            true => RetentionPolicy::read(self, record).await?,
-            false => RetentionPolicy::default(),
-        };
+        let policy = RetentionPolicy::read(self, record).await?;
         let change = AccountAdminOperation::create(
             default_mailboxes(),
             effective_limit(self, record).await?,
@@ -167,28 +164,6 @@ impl StoreClient {
             let user = &record.address;
             tracing::warn!(%user, %error, "cannot apply the new domain's default quota, will retry");
         }
-    }
-
-    /// Replaces an explicit "unlimited" with no value if the cluster's feature level predates
-    /// default quotas. At those levels both mean the same, and older nodes would treat the explicit
-    /// value as a limit.
-    pub(crate) async fn downgrade_quota(
-        &self,
-        mut command: MetaCommand,
-    ) -> Result<MetaCommand, StoreError> {
-        let limits = match &mut command {
-            MetaCommand::SetQuota { storage_bytes, messages, .. } => [storage_bytes, messages],
-            MetaCommand::AddAccount(account) | MetaCommand::AddAccountWithHome { account, .. } => {
-                [&mut account.quota_storage_bytes, &mut account.quota_messages]
-            }
-            _ => return Ok(command),
-        };
-        for limit in limits {
-            if *limit == Some(UNLIMITED) && !self.is_enabled(Feature::Policies).await? {
-                *limit = None;
-            }
-        }
-        Ok(command)
     }
 
     async fn set_quota_once(
@@ -280,13 +255,8 @@ impl StoreClient {
     }
 
     async fn has_moved(&self, account: AccountId) -> Result<bool, StoreError> {
-        let groups = &self.inner.groups;
-        let settings = groups.read_meta(&meta_query::cluster_settings()).await?;
-        if settings.feature_level < Feature::AccountMoves.level() {
-            return Ok(false);
-        }
         let call = meta_query::last_account_move(account);
-        let (moved, _) = groups.read_meta(&call).await?;
+        let (moved, _) = self.inner.groups.read_meta(&call).await?;
         Ok(moved)
     }
 }

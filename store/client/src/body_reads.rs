@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use mailrook_kv::{KvError, ReadView};
-use mailrook_mailbox::{BodyChunk, LoadedChunk, ShardAnswer, load_body_range, shard_query};
+use mailrook_mailbox::{LoadedChunk, ShardAnswer, load_body_range, shard_query};
 use mailrook_store_api::{BODY_READ_MAX, StoreError, TierWait, decode_body_range};
-use mailrook_types::{AccountId, BlobHash, Feature, ShardId};
+use mailrook_types::{AccountId, BlobHash, ShardId};
 
 use crate::{
     StoreClient,
@@ -95,12 +95,7 @@ impl StoreClient {
         shard: ShardId,
         (hash, range): BodyRange,
     ) -> Result<Option<Vec<LoadedChunk>>, StoreError> {
-        let chunk_len = BodyChunk::RAW_LEN as u32;
-        let first = range.start / chunk_len;
-        let call = match self.has_reached(Feature::BodyRanges) {
-            true => shard_query::body_range(hash, range),
-            false => shard_query::chunks(hash, first, range.end.div_ceil(chunk_len) - first),
-        };
+        let call = shard_query::body_range(hash, range);
         let (groups, query) = (&self.inner.groups, &call.request);
         let here = |group| async move { answer_shard_query(groups, &group, query).await };
         let there = || wire::encode_request(shard, StoreRequestKind::Query, &query.encode());

@@ -193,8 +193,8 @@ impl StoreClient {
         self.inner.leases.held.lock().stats()
     }
 
-    /// Renews this node's lease. If the cluster's feature level is too low for leases, reads the
-    /// level instead.
+    /// Renews this node's lease. Below [`Feature::ReadLeases`] the directory counts no revisions, so
+    /// a cache could not tell when it is stale.
     pub(crate) async fn renew_lease(&self) -> Result<(), StoreError> {
         if !self.is_enabled(Feature::ReadLeases).await? {
             return Ok(());

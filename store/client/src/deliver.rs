@@ -11,12 +11,11 @@ use mailrook_store_api::{
     DeliveryRequest, OperationTracker, PreparedActions, StoreError,
     shard::limits::CONFIRMED_KEY_RETENTION,
 };
-use mailrook_types::{Feature, OperationId, ShardId};
+use mailrook_types::{OperationId, ShardId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    StoreClient, feature_level::new_body, group_client::one_result_each, move_wait::MoveWait,
-    upload::sieve_inline_max,
+    StoreClient, group_client::one_result_each, move_wait::MoveWait, upload::sieve_inline_max,
 };
 
 /// Maximum recipients per command. With a kilobyte of header fields each, they fit in one Raft log
@@ -213,11 +212,7 @@ impl StoreClient {
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
         let accounts: Vec<_> =
             (part.recipients.iter()).map(|at| delivery.recipients[*at].account).collect();
-        let detail_level = self.detail_level().await;
-        // Scripts exist only at a higher level, which this process may not have noticed yet.
-        let is_supported = detail_level >= Feature::LateTransmissions.level()
-            || part.actions.iter().any(Option::is_some);
-        let transmission = delivery.begun.filter(|_| is_supported);
+        let transmission = delivery.begun;
         let mut begun = None;
         for _ in 0..REPAIR_ATTEMPTS_MAX {
             let source = self.send_body(part.shard, &delivery.message).await?;
@@ -251,7 +246,7 @@ impl StoreClient {
             });
             let command = DeliverCommand {
                 op: part.op,
-                body: new_body(&delivery.message, source, detail_level)?,
+                body: delivery.message.to_new_body(source),
                 received: delivery.received,
                 key: delivery.key,
                 recipients: recipients.collect(),

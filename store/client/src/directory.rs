@@ -25,9 +25,9 @@ impl StoreClient {
     /// retrying the command, an account creation by the account's first use, and a removal by
     /// [`StoreClient::complete_removals`].
     async fn command_now(&self, command: MetaCommand) -> Result<MetaReply, StoreError> {
-        let command = self.downgrade_quota(command).await?;
         command.check_addresses().map_err(|text| StoreError::Unacceptable(text.to_owned()))?;
-        self.refuse_without(command.required_feature()).await?;
+        let required = self.inner.groups.require(command.required_feature()).await?;
+        required.map_err(|disabled| StoreError::Unacceptable(disabled.to_string()))?;
         let mut sequence = self.borrow_operation_sequence().await?;
         let op = sequence.begin_operation();
         let operation = IdempotentMetaCommand { op, command };
@@ -71,21 +71,6 @@ impl StoreClient {
     }
 }
 
-/// Answer to a query that older leaders cannot decode, about records that their clusters lack.
-fn answer_without_feature(query: &MetaQuery) -> Option<MetaAnswer> {
-    Some(match query {
-        MetaQuery::Backend(_) => MetaAnswer::Backend(None),
-        MetaQuery::Backends { .. } => MetaAnswer::Backends(Vec::new()),
-        MetaQuery::Domain(_) => MetaAnswer::Domains(Vec::new()),
-        MetaQuery::CanonicalAddress(address) => MetaAnswer::Address(address.clone()),
-        MetaQuery::TraversedAliases(_) => MetaAnswer::Addresses(Vec::new()),
-        MetaQuery::Policies { .. } => MetaAnswer::Policies(Vec::new()),
-        MetaQuery::PolicyChanges { .. } => MetaAnswer::PolicyChanges(None),
-        MetaQuery::AccountAliases(_) => MetaAnswer::AccountAliases(None),
-        _ => return None,
-    })
-}
-
 impl AccountDirectory for StoreClient {
     fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
         self.command_now(command).boxed()
@@ -93,13 +78,7 @@ impl AccountDirectory for StoreClient {
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
         async move {
-            let feature = query.required_feature();
-            if let Some(answer) = answer_without_feature(&query)
-                && !self.is_enabled(feature).await?
-            {
-                return Ok(answer);
-            }
-            self.inner.groups.check_sendable(feature).await?;
+            self.inner.groups.check_sendable(query.required_feature()).await?;
             let answer = self.inner.groups.meta_query(&query).await?;
             // Mail for these accounts follows: caching their shards saves a lookup.
             if let MetaAnswer::Resolution(RecipientResolution::Local { accounts, .. }) = &answer {

@@ -298,7 +298,15 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::UseRecoveryCode { .. }
             | MetaCommand::RevokeSessions(_)
             | MetaCommand::RecheckSessions(_)
-    ) || matches!(command.required_feature(), Feature::Backends | Feature::DomainAliases)
+            | MetaCommand::PutBackend { .. }
+            | MetaCommand::RemoveBackend(_)
+            | MetaCommand::SetHome { .. }
+            | MetaCommand::SetDomainBackend { .. }
+            | MetaCommand::AddAccountWithHome { .. }
+            | MetaCommand::AddDomainAlias { .. }
+            | MetaCommand::RenameDomain { .. }
+            | MetaCommand::RenameAccountWithAlias { .. }
+    )
 }
 
 fn answer_with_revision(

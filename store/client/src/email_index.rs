@@ -13,7 +13,7 @@ use std::{
 use mailrook_mailbox::ShardQuery;
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_supervisor::supervise;
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use parking_lot::Mutex;
 
 use crate::{StoreClient, client::Inner};
@@ -73,7 +73,7 @@ impl StoreClient {
     /// Indexes the account in the background if needed, provided that `query` reads its mail.
     pub(crate) fn index_in_background(&self, account: AccountId, query: &ShardQuery) {
         let is_read = matches!(query, ShardQuery::Mailboxes { .. } | ShardQuery::Status { .. });
-        if !is_read || !self.has_reached(Feature::Emails) {
+        if !is_read {
             return;
         }
         let queue = &self.inner.email_index;

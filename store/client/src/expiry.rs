@@ -5,7 +5,7 @@ use mailrook_cluster::RaftRole;
 use mailrook_mailbox::{has_bodies_to_free, has_overdue_cleanup, shard_command};
 use mailrook_meta::meta_query;
 use mailrook_store_api::StoreError;
-use mailrook_types::{Feature, ShardId, Timestamp, feature::LEVEL_HIGHEST};
+use mailrook_types::{ShardId, Timestamp, feature::LEVEL_HIGHEST};
 
 use crate::{ShardCalls, StoreClient, group_client::internal};
 
@@ -91,9 +91,6 @@ impl StoreClient {
                 return Ok(0);
             }
         }
-        if !self.is_enabled(Feature::EarlyBodyRemoval).await? {
-            return Ok(0);
-        }
         let mut from: Option<Timestamp> = None;
         // An erasure rewrites the whole shard next, so it must leave no body for another call.
         let commands_max = if is_erasure { u32::MAX } else { TICKS_MAX };
@@ -108,7 +105,7 @@ impl StoreClient {
 
     fn tick_shards(&self, only_if_idle: bool) -> BoxFuture<'_, Result<u32, StoreError>> {
         Box::pin(async move {
-            // Deliveries use the cached level, so that they never wait for the directory.
+            // Refreshes the cached level, for the callers that cannot wait for the directory.
             self.inner.groups.feature_level_for(LEVEL_HIGHEST).await?;
             self.for_each_shard(|shard| self.tick_shard(shard, only_if_idle)).await
         })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mailrook_cluster::ConsensusGroup;
 use mailrook_mailbox::{ShardAnswer, ShardQuery, execute_query};
 use mailrook_store_api::StoreError;
-use mailrook_types::{Feature, ShardId, SystemFlags, Uid, UidSet};
+use mailrook_types::{ShardId, SystemFlags, Uid, UidSet};
 
 use crate::{StoreClient, read_offload::is_long_query};
 
@@ -41,12 +41,10 @@ impl StoreClient {
         self.query_sharing_barrier(shard, query).await
     }
 
-    /// Returns this node's replica, if another node is the leader and can tell which messages exist.
+    /// Returns this node's replica, if another node is the leader.
     fn local_follower(&self, shard: ShardId) -> Option<Arc<dyn ConsensusGroup>> {
         let groups = &self.inner.groups;
-        let follows =
-            groups.remote_leader(shard).is_some() && self.has_reached(Feature::ShortReads);
-        follows.then(|| groups.local_replica(shard))?
+        groups.remote_leader(shard).and_then(|_| groups.local_replica(shard))
     }
 
     /// Answers `query` from a follower; `None` if it lacks a message, or does not answer in time.

@@ -3,7 +3,7 @@
 
 use mailrook_mailbox::{AccountOperation, AccountOperationReply, CommandRefusal};
 use mailrook_store_api::OperationTracker;
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 
 use crate::StoreClient;
 
@@ -26,7 +26,7 @@ impl StoreClient {
             }
             Ok(_) => (false, false),
         };
-        if !met_limit || !matches!(self.is_enabled(Feature::KeywordReclaim).await, Ok(true)) {
+        if !met_limit {
             return false;
         }
         let op = sequence.begin_operation();

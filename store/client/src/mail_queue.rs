@@ -12,15 +12,15 @@ use mailrook_cluster::{ConsensusGroup, simulation};
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
     EnqueueCommand, JobClaimRequest, JobReportOutcome, QueueAnswer, QueueCommand, QueueQuery,
-    QueueQueryCall, QueueReply, StripCustody, deduplication_slot, queue_command, queue_query,
-    shard_command, shard_query,
+    QueueQueryCall, QueueReply, deduplication_slot, queue_command, queue_query, shard_command,
+    shard_query,
 };
 use mailrook_store_api::call_context::with_busy_wait_limit;
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, QueueCalls, StoreError,
     StoreFuture, Transmission, TransmissionBegin,
 };
-use mailrook_types::{BlobHash, Call, Feature, ShardId, Timestamp};
+use mailrook_types::{BlobHash, Call, ShardId, Timestamp};
 
 use crate::{
     StoreClient,
@@ -39,32 +39,10 @@ impl StoreClient {
     async fn send_queue_command(
         &self,
         shard: ShardId,
-        mut command: QueueCommand,
+        command: QueueCommand,
     ) -> Result<Result<QueueReply, CommandRefusal>, StoreError> {
-        if matches!(command, QueueCommand::Hold { .. })
-            && !self.is_enabled(Feature::Custody).await?
-        {
-            command.strip_custody();
-        }
-        let feature = command.required_feature();
-        self.inner.groups.defer_without(feature).await?;
-        // The cached level suffices: a caller that depends on custody has asked for it before.
-        if !self.has_reached(Feature::Custody) {
-            command.strip_custody();
-        }
         let call = shard_command::queue(command);
         self.inner.groups.write_shard(shard, &call).await
-    }
-
-    /// Fails unless all nodes can read the message's addresses.
-    async fn require_address_level(&self, mail: &OutgoingMessage) -> Result<(), StoreError> {
-        let mut recipients = mail.jobs.iter().flat_map(|job| &job.recipients);
-        if mail.envelope.reverse_path.is_strictly_valid()
-            && recipients.all(|recipient| recipient.address.is_strictly_valid())
-        {
-            return Ok(());
-        }
-        self.inner.groups.defer_without(Feature::IrregularAddresses).await
     }
 
     async fn enqueue_now(
@@ -99,12 +77,8 @@ impl StoreClient {
         mark: u128,
         claim: Option<&JobClaimRequest>,
     ) -> Result<Result<EnqueueReceipt, CommandRefusal>, StoreError> {
-        self.inner.groups.defer_without(Feature::Queue).await?;
-        self.require_address_level(mail).await?;
         let mut sequence = self.borrow_operation_sequence().await?;
         let op = sequence.begin_operation();
-        let level = self.detail_level().await;
-        let transmission = transmission.filter(|_| level >= Feature::LateTransmissions.level());
         let mut begun = None;
         for _ in 0..REPAIR_ATTEMPTS_MAX {
             let source = self.send_body(shard, &mail.message).await?;
@@ -208,9 +182,7 @@ impl StoreClient {
         report: &JobReportWithDsn,
         source: Option<BodySource>,
     ) -> Result<JobReportOutcome, StoreError> {
-        if let Some(call) = source.as_ref().and_then(|source| report.to_joint_report(source))
-            && self.is_enabled(Feature::JointReports).await?
-        {
+        if let Some(call) = source.as_ref().and_then(|source| report.to_joint_report(source)) {
             let outcomes = self.write_queue(shard, call).await?;
             return Ok(JobReportWithDsn::combined_outcome(&outcomes));
         }
@@ -290,11 +262,11 @@ fn random_delivery_key(mark: u128) -> DeduplicationKey {
 
 impl MailQueue for StoreClient {
     fn is_ready(&self) -> StoreFuture<'_, bool> {
-        self.is_enabled(Feature::Queue).boxed()
+        future::ok(true).boxed()
     }
 
     fn has_custody(&self) -> StoreFuture<'_, bool> {
-        self.is_enabled(Feature::Custody).boxed()
+        future::ok(true).boxed()
     }
 
     fn enqueue(
@@ -356,7 +328,6 @@ impl MailQueue for StoreClient {
         async move {
             let call = queue_query::next_claim_time();
             if let Some(replica) = self.inner.groups.current_replica(shard) {
-                self.inner.groups.defer_without(Feature::Queue).await?;
                 // A damaged replica keeps running until its repair: the leader answers instead.
                 if let Ok(next) =
                     read_from_replica(&self.inner.groups.reads, &replica, call.clone()).await
@@ -379,8 +350,6 @@ impl MailQueue for StoreClient {
 
     fn queue_query(&self, shard: ShardId, query: QueueQuery) -> StoreFuture<'_, QueueAnswer> {
         async move {
-            let feature = query.required_feature();
-            self.inner.groups.defer_without(feature).await?;
             let call = shard_query::queue(query);
             self.inner.groups.read_shard(shard, &call).await
         }

@@ -2,7 +2,6 @@
 
 use mailrook_mailbox::{CommandRefusal, MaildropLockCommand, MaildropLockReply, shard_command};
 use mailrook_store_api::{MaildropLockOutcome, StoreError};
-use mailrook_types::Feature;
 
 use crate::{
     StoreClient,
@@ -16,9 +15,6 @@ impl StoreClient {
         &self,
         command: MaildropLockCommand,
     ) -> Result<Result<MaildropLockOutcome, CommandRefusal>, StoreError> {
-        if !self.is_enabled(Feature::MaildropLocks).await? {
-            return Ok(Ok(MaildropLockOutcome::NotSupportedYet));
-        }
         let account = command.account;
         let call = shard_command::maildrop_lock(command);
         let (mut mended, mut move_wait) = (0, self.begin_move_wait());

@@ -40,13 +40,12 @@ impl StoreClient {
         change: AccountOperation,
         readback: &mut Readback,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
+        if let Err(disabled) = self.inner.groups.require(change.required_feature()).await? {
+            return Ok(Err(disabled.into()));
+        }
         if let AccountOperation::Sieve(operation) = change {
             return self.change_sieve(sequence, account, operation).await;
         }
-        let change = match self.downgrade_change(change).await? {
-            Ok(change) => change,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
         if let Some(reply) = self.reply_if_no_op(sequence, account, &change, readback).await {
             return Ok(Ok(reply));
         }
@@ -78,29 +77,6 @@ impl StoreClient {
                 return Ok(outcome);
             }
         }
-    }
-
-    /// Converts the operation to a form that all nodes can read, or refuses it.
-    async fn downgrade_change(
-        &self,
-        change: AccountOperation,
-    ) -> Result<Result<AccountOperation, CommandRefusal>, StoreError> {
-        // The cached level spares an older cluster a directory query for each of these operations.
-        let change = match self.has_reached(Feature::TrashHabits) {
-            true => change,
-            false => change.without_trash_habits(),
-        };
-        let Err(disabled) = self.require(change.required_feature()).await? else {
-            return Ok(Ok(change));
-        };
-        Ok(match change {
-            AccountOperation::CopyWithTrashRoom { mailbox, uids, to }
-                if disabled.0 == Feature::TrashRoom =>
-            {
-                Ok(AccountOperation::Copy { mailbox, uids, to, remove_originals: false })
-            }
-            _ => Err(disabled.into()),
-        })
     }
 
     pub(crate) async fn send_change(
@@ -200,10 +176,6 @@ impl StoreClient {
         messages: &[StoredMessageParts<'_>],
         operation: impl Fn(ReplacementMessage) -> AccountOperationCall<AppendResult>,
     ) -> Result<Result<AppendResult, CommandRefusal>, StoreError> {
-        let is_wild = matches!(mailbox, MailboxRef::Name(name) if name.has_wildcards());
-        if is_wild && !self.is_enabled(Feature::WildcardNames).await? {
-            return Ok(Err(CommandRefusal::NoSuchMailbox));
-        }
         let bytes = messages.iter().map(|of| of.message.stored_len()).sum();
         let mut last = CommandRefusal::NoSuchAccount;
         for attempt in 0..REPAIR_ATTEMPTS_MAX {
@@ -236,7 +208,6 @@ impl StoreClient {
         account: AccountId,
         restore: RestoreRequest,
     ) -> Result<Result<AppendResult, CommandRefusal>, StoreError> {
-        let keeps_uids = self.is_enabled(Feature::RestoredUids).await?;
         let intent = OperationFingerprint::from_restore(account, &restore);
         let uids: UidSet = restore.messages.iter().map(|of| of.uid).collect();
         let messages: Vec<_> = (restore.messages.iter())
@@ -247,10 +218,7 @@ impl StoreClient {
                 internal_date: of.internal_date,
             })
             .collect();
-        let operation = |messages| match keeps_uids {
-            true => account_operation::restore_messages(messages, uids.clone()),
-            false => account_operation::append(messages),
-        };
+        let operation = |messages| account_operation::restore_messages(messages, uids.clone());
         let to = (account, &restore.mailbox);
         self.add_messages(sequence, intent, to, &messages, operation).await
     }
@@ -262,9 +230,6 @@ impl StoreClient {
         account: AccountId,
         request: AdoptionRequest,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        if let Err(disabled) = self.require(Feature::Adoption).await? {
-            return Ok(Err(disabled.into()));
-        }
         let parts: Vec<_> = (request.messages.iter())
             .map(|(_, message, flags, internal_date)| StoredMessageParts {
                 message,
@@ -287,19 +252,6 @@ impl StoreClient {
         }
         let text = "the shard repeatedly reported the uploaded messages as missing";
         Err(StoreError::Unavailable(text.to_owned()))
-    }
-
-    async fn replace_now(
-        &self,
-        sequence: &mut OperationTracker,
-        account: AccountId,
-        replaced: MessageLocation,
-        append: AppendRequest,
-    ) -> Result<Result<AppendResult, CommandRefusal>, StoreError> {
-        if let Err(disabled) = self.require(Feature::Replace).await? {
-            return Ok(Err(disabled.into()));
-        }
-        self.append_now(sequence, account, Some(replaced), append).await
     }
 
     async fn query_now(
@@ -391,7 +343,7 @@ impl Mailstore for StoreClient {
         replaced: MessageLocation,
         append: AppendRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>> {
-        self.replace_now(sequence, account, replaced, append).boxed()
+        self.append_now(sequence, account, Some(replaced), append).boxed()
     }
 
     fn restore<'a>(

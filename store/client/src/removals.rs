@@ -13,7 +13,7 @@ use mailrook_mailbox::{
 };
 use mailrook_meta::{meta_command, meta_list, meta_query};
 use mailrook_store_api::{DirectoryCalls, StoreError};
-use mailrook_types::{AccountId, Feature, ShardId};
+use mailrook_types::{AccountId, ShardId};
 
 use crate::StoreClient;
 
@@ -82,9 +82,7 @@ impl StoreClient {
         home: ShardId,
     ) -> Result<(), StoreError> {
         // The directory forgets old moves, but the tombstone does not.
-        if !self.is_enabled(Feature::AccountMoves).await?
-            || self.progress(account, home).await?.is_none()
-        {
+        if self.progress(account, home).await?.is_none() {
             return Ok(());
         }
         let shards = self.inner.groups.read_meta(&meta_query::shards()).await?;

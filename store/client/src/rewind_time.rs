@@ -5,7 +5,7 @@ use mailrook_cluster::CLOCK_JUMP_MIN;
 use mailrook_mailbox::shard_command;
 use mailrook_meta::meta_command;
 use mailrook_store_api::StoreError;
-use mailrook_types::{Feature, ShardId, Timestamp};
+use mailrook_types::{ShardId, Timestamp};
 
 use crate::{ShardCalls, ShardClient, StoreClient};
 
@@ -21,12 +21,10 @@ impl StoreClient {
             let shards = self.for_each_shard(|shard| self.rewind_time_of(shard)).await;
             let directory = self.rewind_time_of(ShardId::META).await;
             // Announce after a failure too: a retry may no longer find any shard that is ahead.
-            let announced =
-                if !matches!(shards, Ok(0)) && self.is_enabled(Feature::TimeRewind).await? {
-                    self.for_each_shard(|shard| self.announce_rewind(shard)).await
-                } else {
-                    Ok(0)
-                };
+            let announced = match shards {
+                Ok(0) => Ok(0),
+                _ => self.for_each_shard(|shard| self.announce_rewind(shard)).await,
+            };
             let rewound = shards? + directory?;
             announced.map(|_| rewound)
         })
@@ -45,7 +43,6 @@ impl StoreClient {
         if !is_ahead(from) {
             return Ok(0);
         }
-        self.refuse_without(Feature::TimeRewind).await?;
         if group == ShardId::META {
             self.inner.groups.write_meta(&meta_command::rewind_time()).await?;
         } else {

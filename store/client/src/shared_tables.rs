@@ -3,13 +3,7 @@
 //! Slots may move while in use. A shard that lacks one of the slots refuses the whole command
 //! permanently, and the changes are sent to the slots' new shards as a new operation.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::ready,
-    iter::zip,
-    ops::Range,
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::ready, iter::zip, ops::Range, time::Duration};
 
 use futures::future::{join_all, try_join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -23,7 +17,7 @@ use mailrook_mailbox::{
 };
 use mailrook_meta::ShardSlotMap;
 use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture};
-use mailrook_types::{Feature, ShardId};
+use mailrook_types::ShardId;
 use tokio::time::timeout;
 
 use crate::{
@@ -33,10 +27,6 @@ use crate::{
 
 /// Number of shards that a scan queries concurrently. Each answers with up to 4 MiB.
 const SHARDS_AT_ONCE: usize = 16;
-
-/// Number of entries per prefix scan. Even a page of maximum-size entries fits in the 8 MiB limit
-/// of a message between nodes.
-const PREFIX_PAGE_ENTRIES: u32 = 16;
 
 /// Time after which [`SharedTables::available_part`] omits a shard.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -137,7 +127,7 @@ impl StoreClient {
     async fn get_many_now(&self, table: SharedTableId, keys: Keys) -> Result<Values, StoreError> {
         let slots = self.slot_map().await?;
         let mut by_shard: BTreeMap<ShardId, Keys> = BTreeMap::new();
-        for key in keys.iter().filter(|_| self.has_reached(Feature::TableBatchReads)) {
+        for key in &keys {
             let shard = slots.shard_of(slot_of_table_key(table, key));
             by_shard.entry(shard).or_default().push(key.clone());
         }
@@ -165,12 +155,6 @@ impl StoreClient {
     ) -> Result<Vec<KeyValue>, StoreError> {
         let mut move_wait = self.begin_move_wait();
         let mut slots = self.slot_map().await?;
-        while !slots.has_moved() {
-            match self.scan_whole_shards(&slots, table, &prefix, limit, omitted).await? {
-                Some(found) => return Ok(found),
-                None => slots = self.refresh_slot_map(&mut move_wait).await?,
-            }
-        }
         let mut found = Vec::new();
         let mut left: Vec<u16> = slots.slots().map(|(slot, _)| slot).collect();
         loop {
@@ -181,37 +165,6 @@ impl StoreClient {
             }
             slots = self.refresh_slot_map(&mut move_wait).await?;
         }
-    }
-
-    /// Scans all shards regardless of slots, the only scan that older versions support. Returns
-    /// `None` if a slot has moved.
-    async fn scan_whole_shards(
-        &self,
-        slots: &ShardSlotMap,
-        table: SharedTableId,
-        prefix: &[u8],
-        limit: u32,
-        omitted: &[ShardId],
-    ) -> Result<Option<Vec<KeyValue>>, StoreError> {
-        let call = shard_query::table_scan(table, prefix.to_vec(), None, limit);
-        let mut queries = Vec::new();
-        for shard in slots.shards() {
-            if omitted.contains(&shard) {
-                continue;
-            }
-            queries.push(self.inner.groups.read_shard(shard, &call).boxed());
-        }
-        let mut answers = stream::iter(queries).buffered(SHARDS_AT_ONCE).boxed();
-        let mut found = Vec::new();
-        while let Some(answer) = answers.try_next().await? {
-            let Ok(entries) = answer else {
-                return Ok(None);
-            };
-            if fill(&mut found, entries, limit) {
-                break;
-            }
-        }
-        Ok(Some(found))
     }
 
     /// Scans the `wanted` slots on the shards that own them according to this map. Returns the
@@ -249,7 +202,6 @@ impl StoreClient {
         limit: u32,
         omitted: &[ShardId],
     ) -> Result<TablePage, StoreError> {
-        let has_ranges = self.is_enabled(Feature::TableRanges).await?;
         let mut move_wait = self.begin_move_wait();
         let mut map = self.slot_map().await?;
         let mut left: Vec<u16> = map.slots().map(|(slot, _)| slot).collect();
@@ -258,12 +210,9 @@ impl StoreClient {
             left.retain(|slot| !omitted.contains(&map.shard_of(*slot)));
             let mut queries = Vec::new();
             for (shard, slots) in slots_by_shard(&map, std::mem::take(&mut left)) {
-                let scan =
-                    RangeScan { client: self, shard, table, keys: keys.clone(), slots, limit };
-                queries.push(match has_ranges {
-                    true => scan.by_range().boxed(),
-                    false => scan.by_prefix().boxed(),
-                });
+                let call = shard_query::table_range(table, keys.clone(), slots, limit);
+                queries
+                    .push(async move { self.inner.groups.read_shard(shard, &call).await }.boxed());
             }
             let mut answers = stream::iter(queries).buffer_unordered(SHARDS_AT_ONCE).boxed();
             while let Some((page, elsewhere)) = answers.try_next().await? {
@@ -283,60 +232,6 @@ impl StoreClient {
         let answer = timeout(PROBE_TIMEOUT, self.inner.groups.read_shard(shard, &call)).await;
         matches!(answer, Err(_) | Ok(Err(StoreError::Unavailable(_)))).then_some(shard)
     }
-}
-
-/// Descending scan of some slots of one shard. Its result includes the slots that have moved.
-struct RangeScan<'a> {
-    client: &'a StoreClient,
-    shard: ShardId,
-    table: SharedTableId,
-    keys: Range<Vec<u8>>,
-    slots: Vec<u16>,
-    limit: u32,
-}
-
-impl RangeScan<'_> {
-    async fn by_range(self) -> Result<(TablePage, Vec<u16>), StoreError> {
-        let call = shard_query::table_range(self.table, self.keys, self.slots, self.limit);
-        self.client.inner.groups.read_shard(self.shard, &call).await
-    }
-
-    /// Reads all entries with the range's common prefix. Older versions also support this kind of
-    /// scan.
-    async fn by_prefix(self) -> Result<(TablePage, Vec<u16>), StoreError> {
-        let (mut page, mut moved) = (TablePageBuilder::new(self.limit), BTreeSet::new());
-        // Not a `Listing`: each page also names the slots that have moved.
-        let mut after = None;
-        loop {
-            let call = shard_query::table_scan_slots(
-                self.table,
-                common_prefix(&self.keys),
-                self.slots.clone(),
-                after,
-                PREFIX_PAGE_ENTRIES,
-            );
-            let groups = &self.client.inner.groups;
-            let (entries, elsewhere) = groups.read_shard(self.shard, &call).await?;
-            moved.extend(elsewhere);
-            let is_last = entries.len() < PREFIX_PAGE_ENTRIES as usize;
-            after = entries.last().map(|(slot, key, _)| (*slot, key.clone()));
-            for (_, key, value) in entries {
-                if self.keys.contains(&key) {
-                    page.add(key, value);
-                }
-            }
-            if is_last {
-                return Ok((page.finish(), moved.into_iter().collect()));
-            }
-        }
-    }
-}
-
-/// Longest common prefix of a range's two ends, and hence of all keys in the range.
-fn common_prefix(keys: &Range<Vec<u8>>) -> Vec<u8> {
-    let pairs = keys.start.iter().zip(&keys.end);
-    let common = pairs.take_while(|(start, end)| start == end).count();
-    keys.start[..common].to_vec()
 }
 
 fn slots_by_shard(map: &ShardSlotMap, slots: Vec<u16>) -> BTreeMap<ShardId, Vec<u16>> {

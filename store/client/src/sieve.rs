@@ -16,7 +16,6 @@ impl StoreClient {
         account: AccountId,
         operation: SieveOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        self.refuse_without(operation.change.required_feature()).await?;
         // An upload is lost if the account moves before the operation is applied.
         for _ in 0..REPAIR_ATTEMPTS_MAX {
             let mut attempt = operation.clone();

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use mailrook_cluster::RaftRole;
 use mailrook_mailbox::{has_table_index, shard_command};
 use mailrook_store_api::StoreError;
-use mailrook_types::{Feature, ShardId};
+use mailrook_types::ShardId;
 
 use crate::{ShardCalls, StoreClient, group_client::internal};
 
@@ -18,12 +18,7 @@ impl StoreClient {
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
     pub fn index_tables(&self) -> BoxFuture<'_, Result<u32, StoreError>> {
-        Box::pin(async move {
-            if !self.is_enabled(Feature::TableIndex).await? {
-                return Ok(0);
-            }
-            self.for_each_shard(|shard| self.index_tables_of(shard)).await
-        })
+        Box::pin(self.for_each_shard(|shard| self.index_tables_of(shard)))
     }
 
     async fn index_tables_of(&self, shard: ShardId) -> Result<u32, StoreError> {

@@ -4,7 +4,7 @@ use futures::{FutureExt, StreamExt, stream};
 use mailrook_limits::retention::apply_retention;
 use mailrook_meta::{MetaRefusal, TransactionEffects};
 use mailrook_store_api::StoreError;
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 
 use crate::StoreClient;
 
@@ -42,9 +42,6 @@ impl StoreClient {
 
     /// Applies the retention of an account whose domain may have changed.
     async fn follow_retention(&self, account: AccountId) -> Result<(), StoreError> {
-        if self.is_enabled(Feature::KeptMail).await? {
-            apply_retention(self, self, account).await?;
-        }
-        Ok(())
+        apply_retention(self, self, account).await.map(drop)
     }
 }

@@ -8,7 +8,7 @@
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
 use mailrook_meta::{AccountMove, meta_command, meta_query};
 use mailrook_store_api::{DirectoryCalls, StoreError};
-use mailrook_types::{AccountId, Feature, ShardId};
+use mailrook_types::{AccountId, ShardId};
 
 use crate::StoreClient;
 
@@ -36,11 +36,6 @@ impl StoreClient {
         shard: ShardId,
     ) -> Result<Option<ShardId>, StoreError> {
         let groups = &self.inner.groups;
-        let settings = groups.read_meta(&meta_query::cluster_settings()).await?;
-        // The recovered cluster must reach the feature level again first.
-        if settings.feature_level < Feature::UnrecordedMoves.level() {
-            return Ok(None);
-        }
         // The last move must be the same before and after the shard is asked: otherwise a move has just ended.
         let last = self.last_move(account).await?;
         let call = meta_query::account_by_id(account);

@@ -4,19 +4,19 @@
 //! must be a single command to be atomic: if the remaining data does not fit in a Raft log entry,
 //! it is sent as one more upload.
 
-use std::{borrow::Cow, pin::pin, time::Duration};
+use std::{pin::pin, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_cluster::simulation;
 use mailrook_mailbox::{
     AppendBatch, BodyChunk, BodyChunkCodec, BodySource, MailboxRef, NewMessage, ReplacementMessage,
-    SieveActions, StripCustody, UploadChunkCommand, shard_command,
+    SieveActions, UploadChunkCommand, shard_command,
 };
-use mailrook_store_api::{PreparedActions, PreparedMessage, StoreError, to_legacy_chunk};
-use mailrook_types::{Feature, Flags, ShardId, Timestamp, UploadId};
+use mailrook_store_api::{PreparedActions, PreparedMessage, StoreError};
+use mailrook_types::{Flags, ShardId, Timestamp, UploadId};
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{StoreClient, feature_level::new_body, group_client::internal};
+use crate::{StoreClient, group_client::internal};
 
 /// Maximum stored size of a body that is sent inline in a command. Together with at most 256 KiB of
 /// derived data, it stays below the Raft log's limit of 512 KiB per entry.
@@ -65,8 +65,8 @@ impl StoreClient {
         shard: ShardId,
         message: &PreparedMessage,
     ) -> Result<BodySource, StoreError> {
-        let body = self.chunks_to_send(message).await?;
-        if stored_len(&body) <= INLINE_MAX {
+        let body = message.chunks();
+        if message.stored_len() <= INLINE_MAX {
             return Ok(inline(body));
         }
         let mut sources = self.upload_bodies(shard, &[body]).await?;
@@ -81,20 +81,14 @@ impl StoreClient {
         mailbox: &MailboxRef,
         all: &[StoredMessageParts<'_>],
     ) -> Result<ReplacementMessage, StoreError> {
-        let detail_level = self.detail_level().await;
         let sources = self.send_bodies(shard, all).await?;
-        let new = all.iter().zip(sources).map(|(of, source)| {
-            Ok(NewMessage {
-                body: new_body(of.message, source, detail_level)?,
-                prefix: of.prefix.to_vec(),
-                internal_date: of.internal_date,
-                flags: of.flags.clone(),
-            })
+        let new = all.iter().zip(sources).map(|(of, source)| NewMessage {
+            body: of.message.to_new_body(source),
+            prefix: of.prefix.to_vec(),
+            internal_date: of.internal_date,
+            flags: of.flags.clone(),
         });
-        let to = AppendBatch {
-            mailbox: mailbox.clone(),
-            messages: new.collect::<Result<_, StoreError>>()?,
-        };
+        let to = AppendBatch { mailbox: mailbox.clone(), messages: new.collect() };
         // Its wire format adds one byte for the version.
         if mailrook_kv::encoded_len(&to) < APPEND_INLINE_MAX {
             return Ok(ReplacementMessage::Carried(to));
@@ -125,8 +119,7 @@ impl StoreClient {
         let mut room = UPLOADED_BODIES_MAX;
         let (mut sources, mut apart) = (Vec::with_capacity(all.len()), Vec::new());
         for of in all {
-            let body = self.chunks_to_send(of.message).await?;
-            let len = stored_len(&body);
+            let (body, len) = (of.message.chunks(), of.message.stored_len());
             if len <= INLINE_MAX && len <= room {
                 room -= len;
                 sources.push(Some(inline(body)));
@@ -151,55 +144,27 @@ impl StoreClient {
         shard: ShardId,
         actions: &PreparedActions,
     ) -> Result<SieveActions, StoreError> {
-        let (mut encoded, mut len) = (Vec::new(), 0);
-        for message in &actions.bodies {
-            let body = self.chunks_to_send(message).await?;
-            len += stored_len(&body);
-            encoded.push(body);
-        }
+        let encoded = Vec::from_iter(actions.bodies.iter().map(|message| message.chunks()));
+        let len: usize = actions.bodies.iter().map(|message| message.stored_len()).sum();
         let sources: Vec<BodySource> = match len <= sieve_inline_max(actions) {
             true => encoded.into_iter().map(inline).collect(),
             false => self.upload_bodies(shard, &encoded).await?,
         };
-        let detail_level = self.detail_level().await;
         let bodies = actions.bodies.iter().zip(sources);
-        let bodies = bodies.map(|(message, source)| new_body(message, source, detail_level));
-        let mut actions = actions.with_bodies(bodies.collect::<Result<_, _>>()?);
-        if !self.has_reached(Feature::Custody) {
-            actions.strip_custody();
-        }
-        Ok(actions)
-    }
-
-    /// Returns a message's chunks in an encoding that all nodes are known to support.
-    async fn chunks_to_send<'a>(
-        &self,
-        message: &'a PreparedMessage,
-    ) -> Result<Cow<'a, [BodyChunk]>, StoreError> {
-        if self.has_reached(Feature::BodyParts) {
-            return Ok(Cow::Borrowed(message.chunks()));
-        }
-        let mut chunks = Vec::new();
-        for chunk in message.chunks() {
-            if !chunks.is_empty() {
-                // A large message must not hold up the other sessions of this thread.
-                tokio::task::yield_now().await;
-            }
-            chunks.push(to_legacy_chunk(chunk)?);
-        }
-        Ok(Cow::Owned(chunks))
+        let bodies = bodies.map(|(message, source)| message.to_new_body(source));
+        Ok(actions.with_bodies(bodies.collect()))
     }
 
     async fn upload_bodies(
         &self,
         shard: ShardId,
-        bodies: &[Cow<'_, [BodyChunk]>],
+        bodies: &[&[BodyChunk]],
     ) -> Result<Vec<BodySource>, StoreError> {
         let mut uploads = Vec::with_capacity(bodies.len());
         let mut sources = Vec::with_capacity(bodies.len());
         for body in bodies {
             let upload = new_upload_id()?;
-            uploads.push((upload, &**body));
+            uploads.push((upload, *body));
             let digests = digests(body);
             sources.push(BodySource::Uploaded { upload, digests });
         }
@@ -254,12 +219,8 @@ fn no_source() -> StoreError {
     StoreError::Internal("the upload has no source".to_owned())
 }
 
-fn inline(body: Cow<'_, [BodyChunk]>) -> BodySource {
-    BodySource::Inline(body.into_owned())
-}
-
-fn stored_len(body: &[BodyChunk]) -> usize {
-    body.iter().map(|chunk| chunk.bytes.len()).sum()
+fn inline(body: &[BodyChunk]) -> BodySource {
+    BodySource::Inline(body.to_vec())
 }
 
 /// Wraps bytes in an uncompressed chunk.

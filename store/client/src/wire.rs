@@ -43,19 +43,19 @@ pub(crate) enum StoreRequestKind {
     Time,
     /// Request for a stream of the group's changes.
     Watch,
-    /// Request about leases on the directory. Since feature level 13.
+    /// Request about leases on the directory.
     Lease,
-    /// Shard query that an earlier read barrier covers. Since feature level 14.
+    /// Shard query that an earlier read barrier covers.
     CoveredQuery,
-    /// Read of a chunk on this very replica, leader or not. Since feature level 15.
+    /// Read of a chunk on this very replica, leader or not.
     InspectChunk,
-    /// Shard command, and queries to answer after its commit. Since feature level 15.
+    /// Shard command, and queries to answer after its commit.
     ProposeAndRead,
-    /// Shard query with which a follower confirms the leader's term. Since feature level 15.
+    /// Shard query with which a follower confirms the leader's term.
     FollowerQuery,
-    /// Request to the word index of this very replica. Since feature level 15.
+    /// Request to the word index of this very replica.
     WordLookup,
-    /// Operation that a follower expects to change nothing. Since feature level 16.
+    /// Operation that a follower expects to change nothing.
     NoOpCheck,
 }
 

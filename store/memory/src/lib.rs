@@ -29,18 +29,18 @@ use mailrook_mailbox::{
     DeliveryAckConfirmation, DeliveryOutcome, MaildropLockCommand, MaildropLockReply, NewMessage,
     QuotaLimit, ReplacementMessage, ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery,
     ShardQueryCall, ShardReply, ShardStateMachine, SharedTableCommand, SharedTableId,
-    SharedTableOp, SharedTableReply, SieveActions, StripCustody, TablePage, account_operation,
-    shard_command, shard_query,
+    SharedTableOp, SharedTableReply, SieveActions, TablePage, account_operation, shard_command,
+    shard_query,
 };
 use mailrook_meta::{
     AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, MetaStateMachine,
 };
 use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, BodyPrefetcher, BulkPool, DeliveryRequest,
-    DetailSummary, MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint,
-    OperationTracker, ParsedMessageDetail, PreparedActions, PreparedMessage, RestoreRequest,
-    RestoredMessage, SearchIndex, SharedTables, StoreError, StoreFuture, TierWait,
-    TransmissionBegin, budget::MemoryPool, copy_body_range,
+    MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
+    ParsedMessageDetail, PreparedActions, PreparedMessage, RestoreRequest, RestoredMessage,
+    SearchIndex, SharedTables, StoreError, StoreFuture, TierWait, TransmissionBegin,
+    budget::MemoryPool, copy_body_range,
 };
 use mailrook_types::{
     AccountId, BlobHash, Feature, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
@@ -48,6 +48,18 @@ use mailrook_types::{
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+/// Format in which the details of new messages are stored. The older ones stand for existing mail.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DetailFormat {
+    /// Version 2, which has neither thread keys nor a summary.
+    WithoutThreadKeys,
+    /// Version 3.
+    WithoutSummary,
+    /// Format that this version writes.
+    #[default]
+    Current,
+}
 
 /// In-memory cluster as one process sees it. Clones share its state.
 #[derive(Clone)]
@@ -83,8 +95,7 @@ struct State {
     loses_answers: AtomicBool,
     limits_uploads: AtomicBool,
     loses_notices: AtomicBool,
-    locks_maildrops: AtomicBool,
-    has_queue: AtomicBool,
+    detail_format: Mutex<DetailFormat>,
     level: AtomicU32,
     /// Difference between log time and the clock of this machine.
     ahead_ms: AtomicI64,
@@ -113,8 +124,7 @@ impl MemoryCluster {
             loses_answers: AtomicBool::new(false),
             limits_uploads: AtomicBool::new(false),
             loses_notices: AtomicBool::new(false),
-            locks_maildrops: AtomicBool::new(true),
-            has_queue: AtomicBool::new(true),
+            detail_format: Mutex::default(),
             level: AtomicU32::new(u32::MAX),
             ahead_ms: AtomicI64::new(0),
             clients: AtomicU64::new(2),
@@ -207,17 +217,12 @@ impl MemoryCluster {
         self.0.loses_notices.store(loses, Ordering::SeqCst);
     }
 
-    /// Sets whether all nodes support cluster-wide maildrop locks. The default is true.
-    pub fn set_locks_maildrops(&self, locks: bool) {
-        self.0.locks_maildrops.store(locks, Ordering::SeqCst);
+    /// Sets the format of the messages that are stored from now on.
+    pub fn set_detail_format(&self, format: DetailFormat) {
+        *self.0.detail_format.lock() = format;
     }
 
-    /// Sets whether all nodes support the mail queue. The default is true.
-    pub fn set_has_queue(&self, has: bool) {
-        self.0.has_queue.store(has, Ordering::SeqCst);
-    }
-
-    /// Sets the feature level that all nodes support. The default is the highest level.
+    /// Sets the level by which [`Mailstore::has_feature`] answers. The default is the highest.
     pub fn set_level(&self, level: u32) {
         self.0.level.store(level, Ordering::SeqCst);
     }
@@ -353,11 +358,9 @@ impl MemoryCluster {
                     for record in &effects.quota_changed {
                         let change = AccountAdminOperation::SetQuota(self.quota_of(record)?);
                         self.change_whole(record.id, change)?;
-                        if self.0.level.load(Ordering::SeqCst) >= Feature::KeptMail.level() {
-                            let apply =
-                                mailrook_limits::retention::apply_retention(self, self, record.id);
-                            apply.now_or_never().expect("in-memory calls never wait")?;
-                        }
+                        let apply =
+                            mailrook_limits::retention::apply_retention(self, self, record.id);
+                        apply.now_or_never().expect("in-memory calls never wait")?;
                     }
                 }
             }
@@ -372,14 +375,14 @@ impl MemoryCluster {
 
     fn inline(&self, message: &PreparedMessage) -> mailrook_mailbox::NewMessageBody {
         let mut body = message.to_new_body(BodySource::Inline(message.chunks().to_vec()));
-        let level = self.0.level.load(Ordering::SeqCst);
-        if level < Feature::DetailSummaries.level() {
-            DetailSummary::remove_from(&mut body.detail);
-        }
-        if level < Feature::Emails.level()
-            && let Ok(detail) = ParsedMessageDetail::without_thread_keys(&body.detail)
+        let format = *self.0.detail_format.lock();
+        if format != DetailFormat::Current
+            && let Ok(mut detail) = ParsedMessageDetail::decode(&body.detail)
         {
-            body.detail = detail;
+            if format == DetailFormat::WithoutThreadKeys {
+                detail.thread_keys = None;
+            }
+            body.detail = detail.encode();
         }
         body
     }
@@ -452,10 +455,6 @@ impl MemoryCluster {
         account: AccountId,
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        let change = match self.0.level.load(Ordering::SeqCst) >= Feature::TrashHabits.level() {
-            true => change,
-            false => change.without_trash_habits(),
-        };
         let Some(fingerprint) = OperationFingerprint::from_operation(account, &change) else {
             let op = sequence.begin_operation();
             return self.change_as(sequence, op, account, change);
@@ -506,11 +505,7 @@ impl MemoryCluster {
         };
         let inline = |actions: &PreparedActions| {
             let bodies = actions.bodies.iter().map(|body| self.inline(body));
-            let mut actions = actions.with_bodies(bodies.collect());
-            if !self.supports_custody() {
-                actions.strip_custody();
-            }
-            actions
+            actions.with_bodies(bodies.collect())
         };
         let actions: Vec<_> = actions.iter().map(|of| of.as_ref().map(inline)).collect();
         let outcomes = self.deliver_as(command, delivery.begun, &actions)?;
@@ -524,7 +519,7 @@ impl MemoryCluster {
         begun: Option<TransmissionBegin>,
         actions: &[Option<SieveActions>],
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
-        let Some(begun) = begun.filter(|_| self.recognises_late_transmissions()) else {
+        let Some(begun) = begun else {
             return self.write_shard(shard_command::deliver(delivery));
         };
         let needed = DeliveryOutcome::Refused(CommandRefusal::TransmissionTimeNeeded);
@@ -538,10 +533,6 @@ impl MemoryCluster {
         }
     }
 
-    fn recognises_late_transmissions(&self) -> bool {
-        self.0.level.load(Ordering::SeqCst) >= Feature::LateTransmissions.level()
-    }
-
     fn log_time_of(&self, begun: TransmissionBegin) -> Timestamp {
         TransmissionBegin::log_time(begun.elapsed(), Timestamp(self.now_ms()))
     }
@@ -550,9 +541,6 @@ impl MemoryCluster {
         &self,
         command: MaildropLockCommand,
     ) -> Result<Result<MaildropLockOutcome, CommandRefusal>, StoreError> {
-        if !self.0.locks_maildrops.load(Ordering::SeqCst) {
-            return self.check_reachable().map(|()| Ok(MaildropLockOutcome::NotSupportedYet));
-        }
         let outcome = self.write_shard(shard_command::maildrop_lock(command))?;
         Ok(outcome.map(|reply| match reply {
             MaildropLockReply::Done => MaildropLockOutcome::Done,

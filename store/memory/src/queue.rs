@@ -6,13 +6,13 @@ use futures::FutureExt;
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
     EnqueueCommand, JobClaimRequest, JobReportOutcome, QueueAnswer, QueueCommand, QueueCommandCall,
-    QueueQuery, QueueReply, StripCustody, queue_command, shard_command, shard_query,
+    QueueQuery, QueueReply, queue_command, shard_command, shard_query,
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
     StoreFuture, Transmission, TransmissionBegin,
 };
-use mailrook_types::{BlobHash, Feature, FeatureDisabled, ShardId};
+use mailrook_types::{BlobHash, ShardId};
 
 use super::MemoryCluster;
 
@@ -27,27 +27,10 @@ fn refused(refusal: CommandRefusal) -> StoreError {
 }
 
 impl MemoryCluster {
-    pub(super) fn supports_custody(&self) -> bool {
-        self.0.level.load(Ordering::SeqCst) >= Feature::Custody.level()
-    }
-
-    fn require_custody(&self) -> Result<(), StoreError> {
-        match self.supports_custody() {
-            true => Ok(()),
-            false => Err(StoreError::Unavailable(FeatureDisabled(Feature::Custody).to_string())),
-        }
-    }
-
     fn send_queue_command(
         &self,
-        mut command: QueueCommand,
+        command: QueueCommand,
     ) -> Result<Result<QueueReply, CommandRefusal>, StoreError> {
-        if command.requires_custody() {
-            self.require_custody()?;
-        }
-        if !self.supports_custody() {
-            command.strip_custody();
-        }
         self.write_shard(shard_command::queue(command))
     }
 
@@ -75,7 +58,7 @@ impl MemoryCluster {
             claim,
         });
         let receipt = |enqueued| EnqueueReceipt::new(SHARD, key, enqueued);
-        let Some(begun) = begun.filter(|_| self.recognises_late_transmissions()) else {
+        let Some(begun) = begun else {
             return self.write_queue_now(queue_command::enqueue(enqueue)).map(receipt);
         };
         let call = queue_command::enqueue_transmission(enqueue.clone(), None);
@@ -121,17 +104,11 @@ impl MemoryCluster {
 
 impl MailQueue for MemoryCluster {
     fn is_ready(&self) -> StoreFuture<'_, bool> {
-        let has_queue = self.0.has_queue.load(Ordering::SeqCst);
-        async move { self.check_reachable().map(|()| has_queue) }.boxed()
+        futures::future::ok(true).boxed()
     }
 
     fn has_custody(&self) -> StoreFuture<'_, bool> {
-        // Like the real client, this makes no call once the level is reached.
-        let has_custody = match self.supports_custody() {
-            true => Ok(true),
-            false => self.check_reachable().map(|()| false),
-        };
-        futures::future::ready(has_custody).boxed()
+        futures::future::ok(true).boxed()
     }
 
     fn enqueue(
@@ -183,12 +160,6 @@ impl MailQueue for MemoryCluster {
     }
 
     fn queue_query(&self, _shard: ShardId, query: QueueQuery) -> StoreFuture<'_, QueueAnswer> {
-        async move {
-            if matches!(query, QueueQuery::Undeliverable { .. }) {
-                self.require_custody()?;
-            }
-            self.read_shard(shard_query::queue(query))
-        }
-        .boxed()
+        async move { self.read_shard(shard_query::queue(query)) }.boxed()
     }
 }

@@ -509,21 +509,6 @@ pub struct AnnotationUpdate {
 }
 
 impl AccountOperation {
-    /// Returns the form to send below
-    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
-    #[must_use]
-    pub fn without_trash_habits(self) -> AccountOperation {
-        match self {
-            Self::CreateMailboxWithUses(new) => Self::CreateMailbox(new),
-            Self::RenameMailboxWithUses { from, to } => Self::RenameMailbox { from, to },
-            Self::CopyWithAnyTrashRoom { mailbox, uids, to } => {
-                Self::CopyWithTrashRoom { mailbox, uids, to }
-            }
-            Self::UpdateEmailsWithTrashRoom(updates) => Self::UpdateEmails(updates),
-            other => other,
-        }
-    }
-
     /// True if the operation contains a mailbox name that versions below
     /// [`Feature::WildcardNames`](mailrook_types::Feature::WildcardNames) reject.
     pub fn has_wildcard_names(&self) -> bool {

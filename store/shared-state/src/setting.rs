@@ -1,16 +1,15 @@
 //! Typed view of a cluster-wide setting.
 
-use mailrook_meta::{MetaCommand, MetaRefusal, MetaReply, meta_query};
-use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
-use mailrook_types::{Feature, ReplyDecoder};
+use mailrook_meta::{MetaCommand, MetaRefusal, MetaReply};
+use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_types::ReplyDecoder;
 
 use super::{Codec, Row, Swap, UPDATE_ATTEMPTS_MAX, too_many_conflicts};
 
 /// Setting of type `T` in the directory.
 ///
-/// Conditional writes are atomic from [`Feature::ConditionalSettings`]. Below that level they
-/// compare and write in two steps, so a simultaneous write can be lost. An undecodable value is an
-/// error, and a write that the directory refuses is [`StoreError::Unacceptable`].
+/// An undecodable value is an error, and a write that the directory refuses is
+/// [`StoreError::Unacceptable`].
 pub struct Setting<'a, T> {
     name: &'a str,
     codec: Codec<T>,
@@ -93,12 +92,10 @@ impl<'a, T> Setting<'a, T> {
             return Ok(value);
         }
         let encoded = (self.codec.encode)(&initial);
-        let stored = match swap(directory, self.name, None, Some(encoded)).await? {
-            // Below the feature level, another node may have overwritten it.
-            Swap::Written => directory.setting(self.name).await?,
-            Swap::Conflict(found) => found,
-        };
-        (self.decode(stored.as_deref())?).ok_or_else(too_many_conflicts)
+        match swap(directory, self.name, None, Some(encoded)).await? {
+            Swap::Written => Ok(initial),
+            Swap::Conflict(found) => self.decode(found.as_deref())?.ok_or_else(too_many_conflicts),
+        }
     }
 
     /// Decodes a value that was read elsewhere, for example from a backup.
@@ -116,15 +113,7 @@ async fn swap(
     value: Option<Vec<u8>>,
 ) -> Result<Swap, StoreError> {
     let name = name.to_owned();
-    let cluster = directory.read(meta_query::cluster_settings()).await?;
-    if cluster.feature_level >= Feature::ConditionalSettings.level() {
-        let command = MetaCommand::CompareAndPutSetting { name, expected, value };
-        return write(directory, command).await;
-    }
-    match directory.setting(&name).await? {
-        found if found != expected => Ok(Swap::Conflict(found)),
-        _ => write(directory, MetaCommand::PutSetting { name, value }).await,
-    }
+    write(directory, MetaCommand::CompareAndPutSetting { name, expected, value }).await
 }
 
 async fn write(directory: &dyn AccountDirectory, command: MetaCommand) -> Result<Swap, StoreError> {

@@ -97,21 +97,21 @@ pub enum Actor {
     },
     /// A client with the admin token, at this address.
     Token(IpAddr),
-    /// An administrator signed in to the console. From feature level 13.
+    /// An administrator signed in to the console.
     Administrator {
         /// Address of the account at that time.
         name: String,
         /// Address of the client.
         client: IpAddr,
     },
-    /// A client with an API token. From feature level 13.
+    /// A client with an API token.
     NamedToken {
         /// Name of the token.
         name: String,
         /// Address of the client.
         client: IpAddr,
     },
-    /// A client that failed to sign in, at this address. From feature level 13.
+    /// A client that failed to sign in, at this address.
     Anonymous(IpAddr),
 }
 

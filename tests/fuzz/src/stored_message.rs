@@ -37,7 +37,7 @@ fn stored_message(input: &[u8]) {
         assert_eq!(read.expect("it is intact"), &raw[start..end]);
     }
 
-    let mut detail = message.to_new_body(BodySource::Inline(Vec::new())).detail;
+    let detail = message.to_new_body(BodySource::Inline(Vec::new())).detail;
     let header = slice_range(raw, header_range(&parse_structure(raw).1));
     for name in ["Subject", "From", "Content-Type", "X-Other"] {
         if let Some(summary) = DetailSummary::of(&detail).header_with(&[name]) {
@@ -45,8 +45,8 @@ fn stored_message(input: &[u8]) {
         }
     }
     let parsed = ParsedMessageDetail::decode(&detail).expect("it is intact");
-    DetailSummary::remove_from(&mut detail);
-    assert_eq!(detail, parsed.encode());
+    let encoded = parsed.encode();
+    assert_eq!(ParsedMessageDetail::decode(&encoded), Ok(parsed));
 }
 
 fn fields<'h>(header: &'h [u8], name: &str) -> Vec<&'h [u8]> {

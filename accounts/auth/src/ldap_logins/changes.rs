@@ -5,19 +5,16 @@
 //! the password with which the open sessions have logged in. Only the node with the account's
 //! pending bind writes that row.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use mailrook_net::BlockingPool;
 use mailrook_shared_state::{Codec, Table, table_ids::LDAP_PASSWORDS};
 use mailrook_store_api::{StoreError, meta::AccountRecord};
-use mailrook_types::{AccountId, Feature, Timestamp};
+use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{CheckKey, LdapCheck, LdapLogins, row_key, state::SlowHash};
-use crate::{
-    directory_reads::feature_level,
-    password_changes::{RenewalBudget, renew_password},
-};
+use crate::password_changes::{RenewalBudget, renew_password};
 
 /// Retention time of a fingerprint. A browser session that is in use never expires.
 const KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 3600);
@@ -57,9 +54,6 @@ impl LdapLogins {
         is_new: bool,
         hashing: &BlockingPool,
     ) -> Result<Option<Renewal>, StoreError> {
-        if !self.can_renew_passwords().await? {
-            return Ok(None);
-        }
         let (account, version, now) = (check.key.account, check.key.version, (self.clock)());
         let stored = SESSION_PASSWORDS.read(&*self.tables, &session_key(account)).await?;
         // The sessions of other versions have ended.
@@ -115,15 +109,6 @@ impl LdapLogins {
         if let Err(error) = put.apply(&*self.tables).await {
             tracing::warn!(%error, "cannot store the fingerprint of an LDAP password");
         }
-    }
-
-    async fn can_renew_passwords(&self) -> Result<bool, StoreError> {
-        if !self.has_level.load(Ordering::Relaxed)
-            && feature_level(&*self.directory).await? >= Feature::PasswordRenewal.level()
-        {
-            self.has_level.store(true, Ordering::Relaxed);
-        }
-        Ok(self.has_level.load(Ordering::Relaxed))
     }
 }
 

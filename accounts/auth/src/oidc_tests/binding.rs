@@ -3,12 +3,8 @@
 use mailrook_config::OauthConfig;
 use mailrook_oauth::{HttpUrl, TokenVerifier};
 use mailrook_shared_state::policies;
-use mailrook_store_api::{
-    AccountDirectory, StoreFuture,
-    meta::{CredentialScope, MetaAnswer, MetaQuery, MetaReply, PolicyKind, PolicySelection},
-};
-use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{AccountId, Feature};
+use mailrook_store_api::meta::{CredentialScope, PolicyKind, PolicySelection};
+use mailrook_types::AccountId;
 
 use super::*;
 use crate::{
@@ -19,25 +15,6 @@ use crate::{
 
 const USER: &str = "u@a.test";
 const REFUSED: Option<SignOnFailure> = Some(SignOnFailure::OtherSubject);
-
-/// Directory of a cluster that is one feature level short of binding.
-struct Unupgraded(MemoryCluster);
-
-impl AccountDirectory for Unupgraded {
-    fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
-        self.0.command(command)
-    }
-
-    fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-        Box::pin(async move {
-            let mut answer = AccountDirectory::query(&self.0, query).await?;
-            if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                settings.feature_level = Feature::SubjectBindings.level() - 1;
-            }
-            Ok(answer)
-        })
-    }
-}
 
 impl Rig {
     async fn sign_in_as(&self, email: &str, subject: &str) -> Option<SignOnFailure> {
@@ -216,20 +193,6 @@ async fn disabled_account_binds_nothing() {
     assert!(rig.sign_in_as(GUEST, "s").await.is_some());
     assert!(!rig.token_opens(GUEST, Some("s")).await);
     assert_eq!(rig.sign_in_as(USER, "s").await, None);
-}
-
-#[tokio::test]
-async fn nothing_is_bound_below_the_feature_level() {
-    let rig = Rig::new().await;
-    let (directory, oauth) = (Unupgraded(rig.front.cluster.clone()), rig.issuer.settings());
-    let account = rig.id_of(USER).await;
-    for subject in ["first", "second"] {
-        let verdict = check_subject(&directory, account, TokenSubject::IdToken(subject), &oauth);
-        assert_eq!(verdict.await.unwrap(), Ok(()));
-    }
-    let all = PolicySelection::Kind(PolicyKind::SSO_SUBJECT);
-    let records = policies::records(&rig.front.cluster, all).await;
-    assert!(records.unwrap().is_empty());
 }
 
 #[tokio::test]

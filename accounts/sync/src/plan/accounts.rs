@@ -57,7 +57,6 @@ impl<'a> Planner<'a> {
         let is_active = entry.user.is_some_and(|user| !user.disabled) && !stays_disabled;
         let may_enable = link.disabled && !self.state.is_disabled_by_administrator(record.id);
         let enables = is_active && may_enable && !record.enabled && has_password;
-        let has_level = self.state.has_extended_sync;
         if adopts || enables {
             step.edits.push(DirectoryEdit::ExpectAccount {
                 account: record.id,
@@ -66,7 +65,7 @@ impl<'a> Planner<'a> {
         }
         link.disabled = !is_active && (link.disabled || record.enabled);
         if !is_active {
-            lock_out(entry, record, has_level, &mut step);
+            lock_out(entry, record, &mut step);
         }
         if adopts {
             step.edits.push(DirectoryEdit::PutCredential {
@@ -80,7 +79,7 @@ impl<'a> Planner<'a> {
                 key: Disablement::key(record.id),
                 value: self.state.disablements.get(&record.id).cloned(),
             });
-            step.edits.extend(enable_edits(record.id, has_level));
+            step.edits.extend(enable_edits(record.id));
             step.note(ChangeKind::AccountEnabled, &record.address, "");
         }
         let mut updates = match entry.user {
@@ -168,7 +167,7 @@ impl<'a> Planner<'a> {
         let home = backend.map(|backend| AccountHome::Backend(ExternalHome { backend, login }));
         let link = Link { disabled: user.disabled, ..link_of(user) };
         let mut policies = vec![(Link::KIND, link.encode())];
-        if user.disabled && self.state.has_extended_sync {
+        if user.disabled {
             policies.push(Disablement::initial_policy(DisabledBy::Ldap));
         }
         step.edits.push(DirectoryEdit::AddAccount {
@@ -200,16 +199,16 @@ impl<'a> Planner<'a> {
 
 /// Disables an account, which suspends its remote forwarding, and removes every password that LDAP
 /// does not check.
-fn lock_out(entry: &Entry<'_>, record: &AccountRecord, has_level: bool, step: &mut Step) {
+fn lock_out(entry: &Entry<'_>, record: &AccountRecord, step: &mut Step) {
     let (account, mut details) = (record.id, Vec::new());
     if record.enabled {
-        (step.edits).extend(disable_edits(account, DisabledBy::Ldap, has_level));
+        step.edits.extend(disable_edits(account, DisabledBy::Ldap));
         details.push(match (entry.has_vanished(), entry.dn) {
             (false, _) => "disabled in LDAP".to_owned(),
             (true, "") => "no longer in LDAP".to_owned(),
             (true, _) => "its entry has no local address".to_owned(),
         });
-        details.extend(has_level.then(|| "any remote forwarding suspended".to_owned()));
+        details.push("any remote forwarding suspended".to_owned());
     }
     let passwords = record.credentials.iter();
     let local = Vec::from_iter(passwords.filter(|password| password.ldap_id().is_none()));

@@ -110,8 +110,7 @@ impl<'a> Entries<'a> {
         let mut users = Vec::from_iter(&snapshot.users);
         users.sort_unstable_by_key(|user| &user.dn);
         let former = state.entries_disabled_without_record();
-        let contacts = snapshot.contacts.iter().filter(|_| state.has_extended_sync);
-        let contacts: HashSet<_> = contacts.map(|contact| &contact.id).collect();
+        let contacts: HashSet<_> = snapshot.contacts.iter().map(|contact| &contact.id).collect();
         for user in users {
             let Some(at) = entries.add(&user.id.0, &user.dn) else {
                 continue;

@@ -82,11 +82,9 @@ impl Harm {
         let [mut accounts, mut groups, mut mains, mut aliases] = <[Losses<'_>; 4]>::default();
         let mut disabled = Losses::default();
         for entry in entries {
-            // Below the level, all nodes must stop for the same reasons.
-            let is_lost = entry.has_vanished() || entry.is_disabled && !state.has_extended_sync;
             for account in entry.account.iter().chain(&entry.duplicates) {
                 if account.record.enabled {
-                    accounts.count(entry, is_lost);
+                    accounts.count(entry, entry.has_vanished());
                 } else if entry.user.is_some() && state.is_disabled_by_sync(account) {
                     disabled.count(entry, !entry.is_disabled && !entry.stays_disabled);
                 }
@@ -115,13 +113,13 @@ impl Harm {
         // Users whom the server itself has locked say nothing about `disabled_filter`.
         let is_suspect = snapshot.is_disabled_filter_unmatched && disabled.lost.len() > 1
             || disabled.are_several(majority);
-        if state.has_extended_sync && (disabled.are_many(percent_max) || is_suspect) {
+        if disabled.are_many(percent_max) || is_suspect {
             harm.note("enable", &disabled, "accounts that are disabled");
             harm.enabled.extend(disabled.ids());
         }
         let is_suspect =
             groups.are_several(majority) || lost_member_lists(entries).are_several(percent_max);
-        if groups.are_many(percent_max) || state.has_extended_sync && is_suspect {
+        if groups.are_many(percent_max) || is_suspect {
             harm.note("empty", &groups, "groups");
             harm.emptied.extend(groups.ids());
         }
@@ -131,7 +129,7 @@ impl Harm {
             harm.note("remove", &restrictions, "sender restrictions");
         }
         let logins = lost_logins(entries);
-        if state.has_extended_sync && logins.are_many(percent_max) {
+        if logins.are_many(percent_max) {
             harm.note("drop login names of", &logins, "accounts");
             harm.has_lost_logins = true;
             // `memberUid` lists members by login name.
@@ -168,14 +166,11 @@ impl Harm {
     }
 
     /// Describes the losses and the remedy.
-    pub(super) fn describe(&self, state: &DirectoryState) -> String {
-        let effect = match state.has_extended_sync {
-            true => "held back these changes",
-            false => "changed nothing",
-        };
+    pub(super) fn describe(&self) -> String {
         format!(
-            "the sync would {}, so it {effect}; check the filters, the attributes and the \
-             permissions of the bind DN, and if this is intended, run `mailrook account sync --force`",
+            "the sync would {}, so it held back these changes; check the filters, the attributes \
+             and the permissions of the bind DN, and if this is intended, run \
+             `mailrook account sync --force`",
             self.clauses.join(" and ")
         )
     }

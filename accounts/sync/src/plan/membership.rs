@@ -52,7 +52,7 @@ impl<'a> Membership<'a> {
         });
         // A local address could lead back to the group, or to the next owner of that address.
         let contacts = (snapshot.contacts.iter())
-            .filter(|contact| state.has_extended_sync && state.localize(&contact.address).is_none())
+            .filter(|contact| state.localize(&contact.address).is_none())
             .filter_map(|contact| Some((index_of(&contact.id)?, &contact.address)));
         Membership { groups: groups.collect(), contacts: contacts.collect() }
     }

@@ -19,9 +19,6 @@ impl Planner<'_> {
         step: &mut Step,
     ) -> bool {
         let (state, entries) = (self.state, self.entries);
-        if !state.has_extended_sync {
-            return false;
-        }
         let count = step.edits.len() + step.new_senders.len();
         let key = |id: &str| PolicyKey {
             name: id.to_owned(),

@@ -5,7 +5,7 @@
 use mailrook_rules::{AliasSenders, MailboxPattern};
 use mailrook_shared_state::policies::Policy;
 use mailrook_store_api::meta::{DirectoryEdit, PolicyChange, PolicyKey, PolicySubject};
-use mailrook_types::{AccountId, Address, Feature, FeatureDisabled};
+use mailrook_types::{AccountId, Address};
 
 use super::{Planner, Step, entries::Entry, membership::Expansion};
 use crate::{Problem, state::Restriction};
@@ -69,14 +69,6 @@ impl Planner<'_> {
         let wanted = match &entry.senders {
             None if was_from_ldap => Restriction::new(),
             None => return false,
-            Some(_) if !self.state.has_extended_sync => {
-                let text = format!(
-                    "its senders are not synced: {}",
-                    FeatureDisabled(Feature::ExtendedLdapSync)
-                );
-                self.plan.problems.push(Problem::new(entry.dn, text));
-                return false;
-            }
             Some(permitted) => self.sender_records(entry, permitted, stored, &key, step),
         };
         self.replace_records(&key, stored, wanted, step);

@@ -8,7 +8,6 @@ use mailrook_store_api::{
     Mailstore,
     meta::{DomainLimits, PolicyKey, PolicyKind, PolicySubject, Revocations},
 };
-use mailrook_types::Feature;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
@@ -211,24 +210,21 @@ fn links_keep_their_format() {
 }
 
 #[tokio::test]
-async fn many_losses_stop_the_run_before_any_change_at_level_13() {
+async fn many_losses_and_an_outage_stop_the_run() {
     let rig = Rig::new().await;
-    rig.cluster.set_level(Feature::ExtendedLdapSync.level() - 1);
     let users =
         |count| Vec::from_iter((0..count).map(|n: u32| person(&n.to_string(), &format!("u{n}"))));
     let groups = || vec![team("g", "g", &["0"]), team("h", "h", &["0"])];
     rig.sync(users(20), groups()).await;
-    let commands = rig.commands.load(Ordering::SeqCst);
-    let all_disabled = Vec::from_iter(users(20).into_iter().map(disabled));
     for (users, groups, expected) in [
-        (all_disabled, groups(), "disable 20 of 20 synced accounts,"),
         (users(14), groups(), "disable 6 of 20 synced accounts,"),
-        (users(21), Vec::new(), "empty 2 of 2 synced groups,"),
+        (users(20), Vec::new(), "empty 2 of 2 synced groups,"),
     ] {
         rig.list(users, groups);
         let outcome = rig.run(&SyncOptions::default()).await.outcome;
         assert!(matches!(&outcome, Outcome::Stopped(why) if why.contains(expected)), "{outcome:?}");
     }
+    let commands = rig.commands.load(Ordering::SeqCst);
     rig.source.set_outage(true);
     assert!(matches!(rig.run(&forced()).await.outcome, Outcome::Failed(_)));
     assert_eq!(rig.commands.load(Ordering::SeqCst), commands);
@@ -382,22 +378,20 @@ async fn disablement(rig: &Rig, address: &str) -> Option<Disablement> {
 }
 
 #[tokio::test]
-async fn disabling_suspends_forwarding_from_level_14_on() {
-    for (level, expected) in [(13, None), (14, Some(Disablement::new(DisabledBy::Ldap)))] {
-        let rig = Rig::new().await;
-        rig.cluster.set_level(level);
-        let users = || vec![person("1", "ann"), person("2", "bob"), person("3", "cid")];
-        rig.sync(users()[..2].to_vec(), Vec::new()).await;
-        let left = vec![disabled(person("1", "ann")), disabled(person("3", "cid"))];
-        rig.sync(left, Vec::new()).await;
-        for address in ["ann", "bob", "cid"] {
-            assert_eq!(disablement(&rig, address).await, expected, "{address}");
-        }
-        rig.sync(users(), Vec::new()).await;
-        for address in ["ann", "bob", "cid"] {
-            assert!(rig.account(address).await.enabled, "{address}");
-            assert_eq!(disablement(&rig, address).await, None, "{address}");
-        }
+async fn disabling_suspends_forwarding() {
+    let expected = Some(Disablement::new(DisabledBy::Ldap));
+    let rig = Rig::new().await;
+    let users = || vec![person("1", "ann"), person("2", "bob"), person("3", "cid")];
+    rig.sync(users()[..2].to_vec(), Vec::new()).await;
+    let left = vec![disabled(person("1", "ann")), disabled(person("3", "cid"))];
+    rig.sync(left, Vec::new()).await;
+    for address in ["ann", "bob", "cid"] {
+        assert_eq!(disablement(&rig, address).await, expected, "{address}");
+    }
+    rig.sync(users(), Vec::new()).await;
+    for address in ["ann", "bob", "cid"] {
+        assert!(rig.account(address).await.enabled, "{address}");
+        assert_eq!(disablement(&rig, address).await, None, "{address}");
     }
 }
 

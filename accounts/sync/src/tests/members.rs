@@ -4,7 +4,7 @@ use mailrook_ldap::{Contact, EntryId, Senders};
 use mailrook_rules::{AliasAccess, AliasRestrictions, AliasSender, AliasSenders};
 use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
-use mailrook_types::{Feature, ReversePath};
+use mailrook_types::ReversePath;
 
 use super::*;
 
@@ -68,12 +68,6 @@ async fn contacts_get_mail_at_their_remote_address() {
             contact("twin", far),
         ]
     };
-    rig.cluster.set_level(Feature::ExtendedLdapSync.level() - 1);
-    let report = sync_with(&rig, users(), groups(), contacts("far@else.test")).await;
-    assert!(report.problems[0].text.contains("does not reach 4 of"));
-    assert_eq!(remote_recipients(&rig, "all").await, []);
-
-    rig.cluster.set_level(Feature::ExtendedLdapSync.level());
     for far in ["far@else.test", "moved@else.test"] {
         let report = sync_with(&rig, users(), groups(), contacts(far)).await;
         assert!(report.problems[0].text.contains("members: cn=loop; uid=2."));
@@ -150,7 +144,7 @@ async fn senders_follow_the_entry() {
 }
 
 #[tokio::test]
-async fn local_restriction_stays_until_the_entry_has_one_at_level_14() {
+async fn local_restriction_stays_until_the_entry_has_one() {
     let rig = Rig::new().await;
     sync_senders(&rig, "all", None).await;
     let key = PolicyKey::of(PolicyKind::ALIAS_SENDERS, PolicySubject::Alias(at("all")));
@@ -159,12 +153,6 @@ async fn local_restriction_stays_until_the_entry_has_one_at_level_14() {
     rig.change(MetaCommand::ChangePolicies(vec![change])).await;
     assert_eq!(sync_senders(&rig, "all", None).await.changes, []);
 
-    rig.cluster.set_level(Feature::ExtendedLdapSync.level() - 1);
-    let report = sync_senders(&rig, "all", listed(&["3"])).await;
-    assert!(problems(&report)[0].ends_with("`mailrook cluster upgrade`"));
-    assert_eq!(permitted(&rig).await, "ann");
-
-    rig.cluster.set_level(Feature::ExtendedLdapSync.level());
     sync_senders(&rig, "all", listed(&["3"])).await;
     assert_eq!(permitted(&rig).await, "cid");
 }

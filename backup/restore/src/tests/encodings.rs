@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use mailrook_kv::KeySpace;
 use mailrook_store_api::{
-    PreparedMessage, meta::AccountRecord, shard::ShardCommand, to_legacy_chunk,
+    PreparedMessage,
+    meta::AccountRecord,
+    shard::{BodyChunk, BodyChunkCodec, ShardCommand},
 };
 
 use super::TestCluster;
@@ -37,9 +39,10 @@ fn message_stored_again_in_another_encoding_reuses_no_key() {
     let raw = with_attachment("twice");
     let message = PreparedMessage::new(&raw).unwrap();
     let split = message.chunks()[0].clone();
+    let legacy = BodyChunk { codec: BodyChunkCodec::Raw, bytes: raw.clone() };
     // A repository keeps the first value of each key.
     let mut repository = BTreeMap::new();
-    for (uid, chunk) in [(1, to_legacy_chunk(&split).unwrap()), (2, split)] {
+    for (uid, chunk) in [(1, legacy), (2, split)] {
         cluster.deliver_chunks(&account, &message, vec![chunk]);
         cluster.back_up();
         for (space, key, value) in cluster.groups[&account.shard].backup.0.pairs() {

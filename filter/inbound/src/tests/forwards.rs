@@ -24,7 +24,7 @@ use mailrook_store_api::{
     shard::{QueuedEnvelope, SenderTrust},
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{Address, Domain, Feature, ShardId, Timestamp};
+use mailrook_types::{Address, Domain, ShardId, Timestamp};
 use serde_json::{Value, json};
 
 use super::{
@@ -466,15 +466,6 @@ async fn bounce_needs_an_spf_pass_or_the_authenticated_author_as_sender() {
         let terms = bounce_terms(&rig, client, from, &message).await;
         assert_eq!(terms, expected, "{client} {from} {message}");
     }
-}
-
-#[tokio::test]
-async fn spf_failure_suppresses_every_bounce_below_level_14() {
-    let rig = rig().await;
-    rig.twin.set_level(Feature::Custody.level() - 1);
-    let from = "a@good.test";
-    let (_, may_bounce) = bounce_terms(&rig, ODD, from, &signed_mail(from)).await;
-    assert!(!may_bounce);
 }
 
 /// Address that leads to [`TO`] and to `x@elsewhere.test`.

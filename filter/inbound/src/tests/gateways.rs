@@ -11,7 +11,7 @@ use mailrook_store_api::{
     meta::{PolicyKey, PolicyKind, PolicySubject},
     shard::{DeliveryJobInfo, SenderTrust},
 };
-use mailrook_types::{Address, Feature, ShardId};
+use mailrook_types::{Address, ShardId};
 
 use super::{
     allow_rules::{add, add_rule},
@@ -117,13 +117,12 @@ async fn gateway_is_neither_greylisted_nor_refused_for_spam() {
 }
 
 #[tokio::test]
-async fn hook_quarantines_mail_from_gateways_and_lmtp_at_level_14() {
+async fn hook_quarantines_mail_from_gateways_and_lmtp() {
     for (service, source) in [
         (SmtpServiceKind::Mx, HookMailSource::Inbound),
         (SmtpServiceKind::Lmtp, HookMailSource::Lmtp),
     ] {
         let rig = rig("").await;
-        rig.twin.set_level(Feature::Custody.level());
         let mut hook = milter(&[(b'q', b"Eicar\0"), (b'c', b"")]).await;
         hook.applies_to = vec![source];
         let mut front = rig.front_hooked(vec![hook], |_| {});

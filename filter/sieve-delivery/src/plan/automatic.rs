@@ -194,7 +194,7 @@ impl Planner<'_> {
     /// Holds a rejected message as undeliverable, unless it is the site's own automatic mail.
     async fn hold_rejected(&mut self, why: &str) -> Result<(), StoreError> {
         let attempt = self.attempt;
-        if attempt.mail.custody.generated_by.is_some() || !attempt.has_custody().await? {
+        if attempt.mail.custody.generated_by.is_some() {
             return Ok(());
         }
         let provenance =

@@ -44,9 +44,6 @@ impl Attempt<'_> {
         else {
             return denied;
         };
-        if !self.has_custody().await? {
-            return Ok(Err("is out of reach of filters until the server's upgrade is complete"));
-        }
         let dependencies = &self.service.dependencies;
         let directory = &*dependencies.directory;
         let user = directory.account_by_id(self.copy.account).await?;

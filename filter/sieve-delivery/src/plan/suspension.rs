@@ -27,9 +27,7 @@ impl Planner<'_> {
         if record.is_none_or(|record| record.enabled) {
             return Ok(None);
         }
-        let Some(state) = Disablement::in_force(directory, account).await? else {
-            return Ok(None);
-        };
+        let state = Disablement::in_force(directory, account).await?;
         let script = self.chain.scripts.get(action.chain_index);
         let suspends = match script.and_then(|script| script.setting) {
             Some(Setting::Forwarding) => state.suspends_forwarding,

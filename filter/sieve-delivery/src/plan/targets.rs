@@ -6,7 +6,7 @@ use mailrook_store_api::{
     meta::{ExternalRecipient, LocalRecipient, RecipientResolution, with_subaddress},
     shard::LocalTarget,
 };
-use mailrook_types::{AccountId, Address, Feature, MailboxName, RecipientDelimiters, ReversePath};
+use mailrook_types::{AccountId, Address, MailboxName, RecipientDelimiters, ReversePath};
 
 use crate::delivery::Attempt;
 
@@ -59,10 +59,6 @@ impl Attempt<'_> {
         accounts: Vec<LocalRecipient>,
         external: Vec<ExternalRecipient>,
     ) -> Result<Vec<Target>, StoreError> {
-        // Without the IDs, each member's entry would stand for the whole group.
-        if accounts.len() + external.len() > 1 && !self.has_custody().await? {
-            return Ok(vec![Target::by_address(address.clone())]);
-        }
         let delimiters = self.delimiters_for(&accounts).await?;
         Ok(Target::members(Some(address), accounts, external, delimiters))
     }
@@ -99,12 +95,6 @@ impl Attempt<'_> {
             }
             _ => Ok(vec![Target::by_address(address)]),
         }
-    }
-
-    /// True if the queue stores account IDs and the owners of forwarded mail.
-    pub(crate) async fn has_custody(&self) -> Result<bool, StoreError> {
-        let mailstore = &self.service.dependencies.mailstore;
-        mailstore.has_feature(Feature::Custody).await
     }
 }
 

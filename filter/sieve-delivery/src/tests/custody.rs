@@ -8,7 +8,7 @@ use mailrook_store_api::{
     shard::{Custody, ForwardOwner, SenderTrust},
 };
 use mailrook_trace::{Recorder, take_notes};
-use mailrook_types::{AccountId, Feature, ReversePath};
+use mailrook_types::{AccountId, ReversePath};
 
 use super::rig::{A, B, Mail, Rig, address, mail};
 
@@ -82,21 +82,15 @@ async fn reply_names_its_author_and_goes_to_the_senders_account() {
 }
 
 #[tokio::test]
-async fn redirect_to_a_group_is_queued_by_id_from_level_14() {
-    for level in [Feature::Custody.level() - 1, Feature::Custody.level()] {
-        let rig = Rig::new().await;
-        rig.cluster.set_level(level);
-        let c = "c@example.test";
-        rig.add_account(c).await;
-        rig.add_team(&[B, c]).await;
-        rig.forward(&[TEAM], false).await;
-        rig.deliver(&rig.node(), &mail(1)).await;
-        let expected = match level == Feature::Custody.level() {
-            true => vec![Some(rig.id(B).await), Some(rig.id(c).await)],
-            false => vec![None],
-        };
-        assert_eq!(rig.queued_accounts(TEAM).await, expected);
-    }
+async fn redirect_to_a_group_is_queued_by_id() {
+    let rig = Rig::new().await;
+    let c = "c@example.test";
+    rig.add_account(c).await;
+    rig.add_team(&[B, c]).await;
+    rig.forward(&[TEAM], false).await;
+    rig.deliver(&rig.node(), &mail(1)).await;
+    let expected = [Some(rig.id(B).await), Some(rig.id(c).await)];
+    assert_eq!(rig.queued_accounts(TEAM).await, expected);
 }
 
 #[tokio::test]

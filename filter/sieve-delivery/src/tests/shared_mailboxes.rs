@@ -152,13 +152,8 @@ async fn fileinto_queues_a_copy_for_a_shared_mailbox() {
 
 #[tokio::test]
 async fn unreachable_shared_mailbox_keeps_the_message_and_is_not_shadowed() {
-    for (letters, level, mailbox, why) in [
-        ("lrs", Feature::Custody.level(), SHARED, "is not shared with you"),
-        ("lri", Feature::Custody.level(), "Other Users", "is not shared with you"),
-        ("lri", Feature::Custody.level() - 1, SHARED, "is out of reach"),
-    ] {
+    for (letters, mailbox) in [("lrs", SHARED), ("lri", "Other Users")] {
         let rig = Rig::new().await;
-        rig.cluster.set_level(level);
         rig.share(letters).await;
         let script = format!(
             r#"if mailboxexists "{mailbox}" {{ discard; stop; }} fileinto :create "{mailbox}";"#
@@ -168,7 +163,7 @@ async fn unreachable_shared_mailbox_keeps_the_message_and_is_not_shadowed() {
         let inbox = rig.inbox().await;
         assert_eq!(inbox.len(), 2, "kept, with a notice");
         // Long lines of the notice are encoded with soft line breaks.
-        assert!(inbox[1].replace("=\r\n", "").contains(why), "{}", inbox[1]);
+        assert!(inbox[1].replace("=\r\n", "").contains("is not shared with you"), "{}", inbox[1]);
         assert_eq!(rig.count(A, mailbox).await, 0);
         assert_eq!(rig.queued().await.len(), 0);
     }

@@ -18,7 +18,7 @@ use mailrook_store_api::{
     meta::PolicySubject,
     shard::{AccountOperation, AclGrantee, MailboxRef},
 };
-use mailrook_types::{Address, Domain, Feature, Rights, RightsUpdate};
+use mailrook_types::{Address, Domain, Rights, RightsUpdate};
 
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
@@ -209,7 +209,7 @@ async fn find_existing_mailbox(
     session: &mut ImapSession,
     mailbox: &str,
 ) -> Result<MailboxTarget, CommandError> {
-    session.require_sharing()?;
+    session.account()?;
     match session.find_target(mailbox).await? {
         (target, Some(_)) => Ok(target),
         (_, None) => Err(no_such_mailbox().into()),
@@ -322,7 +322,7 @@ async fn open_domain(
 ) -> Result<Option<Domain>, CommandError> {
     let context = Arc::clone(&session.context);
     let is_enabled = context.reloaded.lock().share_with_groups;
-    if !is_enabled || !context.store.has_feature(Feature::Delegation).await? {
+    if !is_enabled {
         return Ok(None);
     }
     let user = session.own_record().await?;

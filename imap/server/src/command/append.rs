@@ -274,8 +274,8 @@ pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress)
         mailbox: MailboxRef::Name(to.name.clone()),
         messages: ready.iter().map(to_append).collect(),
     };
-    let is_one_step = session.has_sharing
-        && session.selected.as_deref().is_none_or(|selected| selected.account == to.owner);
+    let is_one_step =
+        session.selected.as_deref().is_none_or(|selected| selected.account == to.owner);
     let appended = match replaced {
         Some(replaced) if !is_one_step => {
             replace::append_then_remove(session, replaced, &to, append).await

@@ -12,7 +12,6 @@ use mailrook_imap_proto::{
     response::ImapResponseCode,
 };
 use mailrook_store_api::meta::CredentialScope;
-use mailrook_types::Feature;
 
 use super::capability::{capabilities, password_permitted};
 use crate::{
@@ -135,8 +134,6 @@ async fn finish_login(session: &mut ImapSession, tag: &Tag, mut step: LoginStep)
     let directory = Arc::clone(&session.context.directory);
     match auth::confirm_login(step, &session.client_info.registration, &*directory).await {
         LoginStep::Done(user) => {
-            let has_sharing = session.context.store.has_feature(Feature::Sharing).await;
-            session.has_sharing = has_sharing.unwrap_or(false);
             enter(session, &user);
             let code = ImapResponseCode::Capability(capabilities(session));
             Ok(TaggedResponse::ok("logged in").with_code(code))

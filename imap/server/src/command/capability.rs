@@ -15,11 +15,8 @@ const AUTHENTICATED_CAPABILITIES: &str = "NAMESPACE IDLE UIDPLUS UNSELECT MOVE C
                            PARTIAL SORT SORT=DISPLAY ESORT THREAD=ORDEREDSUBJECT THREAD=REFERENCES \
                            LIST-EXTENDED LIST-STATUS SPECIAL-USE CREATE-SPECIAL-USE CHILDREN STATUS=SIZE MULTIAPPEND CATENATE \
                            BINARY QUOTA QUOTA=RES-STORAGE QUOTA=RES-MESSAGE OBJECTID PREVIEW REPLACE SAVEDATE \
-                           UTF8=ACCEPT UNAUTHENTICATE INPROGRESS UIDONLY XLIST";
-
-/// Additional capabilities after login, at the level of
-/// [`Feature::Sharing`](mailrook_types::Feature::Sharing) or higher.
-const SHARING_CAPABILITIES: &str = "ACL RIGHTS=kxte LIST-MYRIGHTS METADATA LIST-METADATA NOTIFY";
+    UTF8=ACCEPT UNAUTHENTICATE INPROGRESS UIDONLY XLIST \
+    ACL RIGHTS=kxte LIST-MYRIGHTS METADATA LIST-METADATA NOTIFY";
 
 pub(crate) fn run(session: &mut ImapSession) -> CommandResult {
     let capabilities = capabilities(session);
@@ -46,10 +43,6 @@ fn supported(session: &ImapSession) -> String {
     if session.account.is_some() {
         capabilities.push(' ');
         capabilities.push_str(AUTHENTICATED_CAPABILITIES);
-        if session.has_sharing {
-            capabilities.push(' ');
-            capabilities.push_str(SHARING_CAPABILITIES);
-        }
         capabilities.push_str(&format!(" APPENDLIMIT={limit}"));
         if !session.stream.is_compressed() {
             capabilities.push_str(" COMPRESS=DEFLATE");

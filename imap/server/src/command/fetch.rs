@@ -27,8 +27,7 @@ use mailrook_store_api::{
     shard::{MessageDetail, MessageIndexEntry, StoreFlagsResult, account_operation},
 };
 use mailrook_types::{
-    AccountId, Feature, FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid,
-    UidSet,
+    AccountId, FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid, UidSet,
 };
 use tokio::time::Instant;
 
@@ -485,11 +484,8 @@ impl<'s> Fetcher<'s> {
         Ok(found < page.requested)
     }
 
-    /// Reads the thread ids of the messages. Threads are not available below feature level 12.
+    /// Reads the thread ids of the messages.
     async fn read_threads(&mut self, entries: &[MessageIndexEntry]) -> Result<(), CommandError> {
-        if !self.store.has_feature(Feature::Emails).await? {
-            return Ok(());
-        }
         let messages = entries.iter().map(|entry| entry.message).collect();
         let emails = self.store.emails(self.selected.account, messages, false);
         let emails = emails.await?.unwrap_or_default().into_iter();

@@ -43,9 +43,6 @@ const MATCHES_AT_ONCE: usize = 64;
 
 pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> CommandResult {
     session.account()?;
-    if list.returns.my_rights || !list.returns.metadata.is_empty() {
-        session.require_sharing()?;
-    }
     if !list.extended && list.patterns.iter().all(String::is_empty) {
         // The client requests the hierarchy separator, and the root of the reference.
         let root = (session.namespaces()).and_then(|view| view.prefix_of(&list.reference));

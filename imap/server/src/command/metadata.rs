@@ -24,7 +24,7 @@ use crate::{
 };
 
 pub(crate) async fn get(session: &mut ImapSession, get: &GetMetadataCommand) -> CommandResult {
-    session.require_sharing()?;
+    session.account()?;
     let of = AnnotationTarget::find(session, &get.mailbox).await?;
     let store = Arc::clone(&session.context.store);
     let annotations = store.annotations(of.owner, Some(of.mailbox), true).await?;
@@ -51,7 +51,7 @@ pub(crate) async fn get(session: &mut ImapSession, get: &GetMetadataCommand) -> 
 }
 
 pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> CommandResult {
-    session.require_sharing()?;
+    session.account()?;
     let of = AnnotationTarget::find(session, &set.mailbox).await?;
     let mut annotations = Vec::with_capacity(set.values.len());
     let mut use_change = None;

@@ -13,8 +13,7 @@ pub(crate) fn run(session: &mut ImapSession) -> CommandResult {
         Some(view) => (&*view.layout.personal, &*view.layout.other_users, view.public_prefix()),
         None => ("", OTHER_USERS, None),
     };
-    let others = session.has_sharing.then_some(others);
     let mut writer = session.writer();
-    writer.namespace(&[personal], others.as_slice(), public.as_slice());
+    writer.namespace(&[personal], &[others], public.as_slice());
     Ok(TaggedResponse::ok("NAMESPACE completed"))
 }

@@ -11,7 +11,7 @@ pub(crate) async fn run(
     session: &mut ImapSession,
     set: Option<&NotifySetCommand>,
 ) -> CommandResult {
-    session.require_sharing()?;
+    session.account()?;
     session.set_notifications(set).await?;
     if let Some(selected) = &mut session.selected {
         // From now on, the session waits on the watch, which a read takes to the account's shard.

@@ -61,7 +61,7 @@ async fn owner_of(
         return Ok(Some(own));
     }
     let address = root.strip_prefix(OTHER_USERS).map(Address::parse);
-    let Some(Ok(address)) = address.filter(|_| session.has_sharing) else {
+    let Some(Ok(address)) = address else {
         return Ok(None);
     };
     let directory = Arc::clone(&session.context.directory);

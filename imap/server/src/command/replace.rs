@@ -1,9 +1,8 @@
 //! Removal of the message that REPLACE (RFC 8508) replaces.
 //!
-//! Within an account, the store appends and removes atomically, once all nodes support that.
-//! Otherwise the new message is appended first, so that a failure cannot lose both. If the old
-//! message then cannot be removed, the client gets a temporary failure, and its retry does not
-//! append a duplicate.
+//! Within an account, the store appends and removes atomically. Between accounts the new message is
+//! appended first, so that a failure cannot lose both. If the old message then cannot be removed,
+//! the client gets a temporary failure, and its retry does not append a duplicate.
 
 use std::{sync::Arc, time::Duration};
 

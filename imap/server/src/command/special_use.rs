@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_store_api::shard::{AccountOperation, Annotation, MailboxInfo, SERVER_MAILBOX_ID};
-use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, ModSeq, SpecialUse};
+use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, SpecialUse};
 
 use crate::{
     command_result::{CommandError, TaggedResponse},
@@ -50,10 +50,6 @@ pub(super) async fn operation(
         return Err(refuse("INBOX cannot have a special-use attribute").into());
     }
     let store = Arc::clone(&session.context.store);
-    if let Err(disabled) = store.require(Feature::SpecialUse).await? {
-        let response = TaggedResponse::no(disabled.to_string());
-        return Err(response.with_code(ImapResponseCode::UseAttr).into());
-    }
     if let Some(tables) = session.context.shared_tables() {
         let change = SpecialUseChange { account, mailbox };
         change.mark(&*store, tables, special_use).await?;

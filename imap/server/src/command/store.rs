@@ -12,7 +12,7 @@ use mailrook_imap_proto::{
     writer::ImapResponseWriter,
 };
 use mailrook_store_api::shard::account_operation;
-use mailrook_types::{Feature, FlagUpdate, Flags, ModSeq, Rights, SystemFlags, UidSet};
+use mailrook_types::{FlagUpdate, Flags, ModSeq, Rights, SystemFlags, UidSet};
 
 use super::{expunge::read_only_reply, select::INDEX_PAGE};
 use crate::{
@@ -250,10 +250,7 @@ async fn write(
         FlagUpdate::Replace => !names_deleted,
     };
     let mailstore = Arc::clone(&session.context.store);
-    // STORE must not block on the meta group to learn the feature level.
-    let tracks_undelete =
-        may_undelete && mailstore.has_known_feature(Feature::Undelete).await.unwrap_or(false);
-    let change = match tracks_undelete {
+    let change = match may_undelete {
         true => account_operation::store_flags_with_undelete(
             mailbox,
             uids,

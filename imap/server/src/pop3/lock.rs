@@ -41,7 +41,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct MaildropGuard {
     /// Cluster-wide lock. Declared first, so that it is dropped before the next session in this
     /// process can request it.
-    cluster_lock: Option<ClusterLock>,
+    cluster_lock: ClusterLock,
     _process_lock: ProcessLock,
 }
 
@@ -107,18 +107,11 @@ impl MaildropGuard {
         };
         let take = cluster_lock
             .command(MaildropLockAction::Take { lease_ms: lease_ms(&context.settings) });
-        let cluster_lock = match store.update_maildrop_lock(take).await {
-            Ok(Ok(MaildropLockOutcome::Done)) => {
-                cluster_lock.start_renewals(&context.settings);
-                Some(cluster_lock)
-            }
+        match store.update_maildrop_lock(take).await {
+            Ok(Ok(MaildropLockOutcome::Done)) => cluster_lock.start_renewals(&context.settings),
             Ok(Ok(MaildropLockOutcome::InUse)) => {
                 cluster_lock.is_ours = false;
                 return Ok(None);
-            }
-            Ok(Ok(MaildropLockOutcome::NotSupportedYet)) => {
-                cluster_lock.is_ours = false;
-                None
             }
             Ok(Err(refusal)) => {
                 cluster_lock.is_ours = false;
@@ -130,25 +123,23 @@ impl MaildropGuard {
             }
             // The lock may have been acquired despite the error; dropping the guard releases it.
             Err(error) => return Err(ErrorReply::from_store_error(&error)),
-        };
+        }
         Ok(Some(MaildropGuard { cluster_lock, _process_lock: process_lock }))
     }
 
-    /// Holder of the cluster-wide lock; `None` if the maildrop is locked only within this process.
-    pub(super) fn holder(&self) -> Option<MaildropLockHolder> {
-        self.cluster_lock.as_ref().map(|cluster_lock| cluster_lock.holder)
+    /// Holder of the cluster-wide lock.
+    pub(super) fn holder(&self) -> MaildropLockHolder {
+        self.cluster_lock.holder
     }
 
     /// Records that the shard has released the lock.
     pub(super) fn mark_released(&mut self) {
-        if let Some(cluster_lock) = &mut self.cluster_lock {
-            cluster_lock.is_ours = false;
-        }
+        self.cluster_lock.is_ours = false;
     }
 
     /// Releases the lock.
     pub(super) async fn release(mut self) {
-        if let Some(release) = self.cluster_lock.as_mut().and_then(ClusterLock::release) {
+        if let Some(release) = self.cluster_lock.release() {
             let _ = timeout(RELEASE_TIMEOUT, release).await;
         }
     }

@@ -198,7 +198,7 @@ impl Maildrop {
             return None;
         }
         let (mailbox, uids) = (self.mailbox, self.deleted.clone());
-        Some(match self.lock.as_ref().and_then(MaildropGuard::holder) {
+        Some(match self.lock.as_ref().map(MaildropGuard::holder) {
             Some(holder) => AccountOperation::CloseMaildrop { holder, mailbox, uids },
             None => AccountOperation::Remove { mailbox, uids },
         })

@@ -816,12 +816,3 @@ async fn a_message_that_replaces_one_elsewhere_is_appended_once() {
     bob.play("C: a1 SELECT \"Other Users/user1@example.test/INBOX\"\nS~ a1 OK ...").await;
     replace_each(&mut bob, &left, "Drafts").await;
 }
-
-#[tokio::test]
-async fn a_message_that_replaces_one_in_two_steps_is_appended_once() {
-    let (rig, left) = flaky_rig().await;
-    rig.add_numbered(40).await;
-    rig.twin.set_level(Feature::Sharing.level() - 1);
-    let mut client = rig.selected().await;
-    replace_each(&mut client, &left, "Drafts").await;
-}

@@ -1,7 +1,5 @@
 //! Header listings, which read no bodies of mail that has a summary.
 
-use mailrook_types::Feature;
-
 use super::rig::Rig;
 
 /// Fields that Thunderbird, Apple Mail, Outlook Express, K-9 Mail, NeoMutt and Roundcube list.
@@ -65,7 +63,7 @@ async fn older_mail_gives_the_same_responses_from_its_body() {
         ("SEARCH HEADER X-Other value3", true),
     ] {
         let (older, newer) = (Rig::new().await, Rig::new().await);
-        older.twin.set_level(Feature::DetailSummaries.level() - 1);
+        older.twin.set_detail_format(mailrook_store_memory::DetailFormat::WithoutSummary);
         for rig in [&older, &newer] {
             let odd = [
                 " x\nTo : a\0\n\tb\nno colon\nTO: c",

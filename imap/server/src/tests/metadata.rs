@@ -1,7 +1,5 @@
 //! Annotations of mailboxes and of the server (RFC 5464, RFC 9590), with the RFCs' examples.
 
-use mailrook_types::Feature;
-
 use super::rig::{Door, Rig, play};
 
 #[tokio::test]
@@ -132,29 +130,6 @@ async fn list_tells_of_annotations() {
             C: a7 GETMETADATA baz/bar /shared/vendor/cmu/cyrus-imapd/color
             S: * METADATA baz/bar (/shared/vendor/cmu/cyrus-imapd/color NIL)
             S: a7 OK ..."##,
-    )
-    .await;
-}
-
-#[tokio::test]
-async fn below_their_feature_level_they_are_unknown() {
-    let rig = Rig::new().await;
-    rig.twin.set_level(Feature::Annotations.level() - 1);
-    let mut old = rig.logged_in().await;
-    rig.twin.set_level(Feature::Annotations.level());
-    let mut new = rig.logged_in().await;
-    play(
-        &mut [&mut old, &mut new],
-        r#"C1: a1 CAPABILITY
-           S1! * CAPABILITY ... METADATA...
-           S1: a1 OK ...
-           C1: a2 GETMETADATA INBOX /private/comment
-           S1: a2 BAD ...
-           C1: a3 LIST "" * RETURN (METADATA (/private/comment))
-           S1: a3 BAD ...
-           C2: b1 GETMETADATA INBOX /private/comment
-           S2: * METADATA INBOX (/private/comment NIL)
-           S2: b1 OK ..."#,
     )
     .await;
 }

@@ -210,23 +210,6 @@ async fn a_front_end_takes_over_from_its_own_session_that_is_gone() {
 }
 
 #[tokio::test]
-async fn until_all_nodes_know_the_lock_each_front_end_has_its_own() {
-    let one = Rig::new().await;
-    one.add_numbered(3).await;
-    one.twin.set_locks_maildrops(false);
-    let two = one.beside(|_| {});
-    let mut first = login(&one, IN).await;
-    login(&one, IN_USE).await;
-    login(&two, IN).await;
-    first.play("C: DELE 1\nS: +OK ...\nC: QUIT\nS: +OK ...\nEND").await;
-    expect_messages(&two, 2).await;
-    // Once all nodes support the lock.
-    one.twin.set_locks_maildrops(true);
-    let _held = login(&one, IN).await;
-    login(&two, IN_USE).await;
-}
-
-#[tokio::test]
 async fn unlocked_sessions_run_together_and_retr_sets_seen() {
     let rig = Rig::with(|settings| {
         settings.pop3.lock_session = false;

@@ -48,7 +48,8 @@ async fn an_older_message_is_read_unless_that_is_not_wanted() {
     let raw = LETTER.replace('\n', "\r\n");
     let prepared = PreparedMessage::new(raw.as_bytes()).unwrap();
     let mut body = prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec()));
-    body.detail = ParsedMessageDetail::without_preview(&body.detail).unwrap();
+    let detail = ParsedMessageDetail::decode(&body.detail).unwrap();
+    body.detail = ParsedMessageDetail { preview: None, ..detail }.encode();
     let append = AccountOperation::Append(AppendBatch {
         mailbox: MailboxRef::Name(MailboxName::inbox()),
         messages: vec![NewMessage {

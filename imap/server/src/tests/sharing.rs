@@ -11,9 +11,9 @@ use mailrook_sharing::RevokedDomainAccess;
 use mailrook_store_api::{
     AccountDirectory, Mailstore,
     meta::MetaCommand,
-    shard::{AccountOperation, AclGrantee, MailboxRef},
+    shard::{AccountOperation, AclGrantee, MailboxRef, NewMailbox},
 };
-use mailrook_types::{Address, Domain, Feature, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{Address, Domain, MailboxName, Rights, RightsUpdate};
 
 use super::rig::{Rig, Wire, play};
 
@@ -336,25 +336,14 @@ async fn mailboxes_are_made_and_removed_by_others() {
 #[tokio::test]
 async fn own_mailboxes_of_such_names_stay_ones_own() {
     let rig = Rig::new().await;
-    rig.twin.set_level(Feature::Sharing.level() - 1);
-    let mut early = rig.logged_in().await;
-    early
-        .play(
-            r#"C: a1 CAPABILITY
-               S! ... ACL ...
-               S~ a1 OK ...
-               C: a2 NAMESPACE
-               S: * NAMESPACE (("" "/")) NIL NIL
-               S: a2 OK ...
-               C: a3 SETACL INBOX user2 lr
-               S: a3 BAD ...
-               C: a4 CREATE "Other Users/user2@example.test/Old"
-               S: a4 OK ...
-               C: a5 CREATE "Other Users/elsewhere@example.org/Imported"
-               S: a5 OK ..."#,
-        )
-        .await;
-    rig.twin.set_level(Feature::Sharing.level());
+    let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
+    for name in ["Other Users/user2@example.test/Old", "Other Users/elsewhere@example.org/Imported"]
+    {
+        let name = MailboxName::parse(name).unwrap();
+        let new = NewMailbox { name, special_use: None, subscribed: false };
+        let create = AccountOperation::CreateMailbox(new);
+        rig.twin.execute_operation(&mut sequence, rig.account, create).await.unwrap().unwrap();
+    }
     let mut later = rig.logged_in().await;
     later
         .play(

@@ -99,7 +99,8 @@ async fn add_older(rig: &Rig, messages: &[String]) {
     let message = |text: &String| {
         let prepared = PreparedMessage::new(text.replace('\n', "\r\n").as_bytes()).unwrap();
         let mut body = prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec()));
-        body.detail = ParsedMessageDetail::without_preview(&body.detail).unwrap();
+        let detail = ParsedMessageDetail::decode(&body.detail).unwrap();
+        body.detail = ParsedMessageDetail { preview: None, ..detail }.encode();
         NewMessage {
             body,
             prefix: Vec::new(),

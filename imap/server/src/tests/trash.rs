@@ -5,7 +5,7 @@ use mailrook_store_api::{
     Mailstore,
     shard::{AccountAdminOperation, AccountOperation, MailboxRef, QuotaLimit},
 };
-use mailrook_types::{Feature, MailboxName, SpecialUse};
+use mailrook_types::{MailboxName, SpecialUse};
 
 use super::rig::{Rig, Wire};
 
@@ -78,13 +78,4 @@ async fn default_name_brings_its_special_use_if_that_is_free() {
     let change =
         SpecialUseChange { account: rig.account, mailbox: junk.await.unwrap().unwrap().id };
     assert!(change.is_marked(&rig.twin).await.unwrap(), "its old mail would expire at once");
-}
-
-#[tokio::test]
-async fn special_uses_ignore_names_below_level_16() {
-    let rig = Rig::new().await;
-    rig.twin.set_level(Feature::TrashHabits.level() - 1);
-    let mut client = rig.logged_in().await;
-    run(&mut client, &["RENAME Junk Trash/Junk", "DELETE Sent", "CREATE Sent"]).await;
-    assert_eq!(holders(&rig).await, ["Archive", "Drafts", "Trash/Junk", "", "Trash"]);
 }

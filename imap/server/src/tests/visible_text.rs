@@ -14,7 +14,8 @@ use mailrook_store_api::{
     AttachmentTexts, KeywordMatches, Mailstore, MailstoreCalls, MessageSet, WordMatches,
     shard::shard_query,
 };
-use mailrook_types::{Feature, MessageId, feature::LEVEL_HIGHEST};
+use mailrook_store_memory::DetailFormat;
+use mailrook_types::MessageId;
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng},
@@ -114,11 +115,11 @@ impl SampleIndex {
 
 /// Starts a front end with the setting on, and the samples in INBOX.
 async fn start(samples: &[Sample]) -> (Rig, Arc<SampleIndex>) {
-    start_from_level(samples, LEVEL_HIGHEST).await
+    start_with_format(samples, DetailFormat::Current).await
 }
 
-/// Stores the samples at a feature level, and then raises it.
-async fn start_from_level(samples: &[Sample], level: u32) -> (Rig, Arc<SampleIndex>) {
+/// Stores the samples with details of this format.
+async fn start_with_format(samples: &[Sample], format: DetailFormat) -> (Rig, Arc<SampleIndex>) {
     let terms = samples.iter().map(|sample| {
         let mut terms = Vec::new();
         sample.searched_text().for_each_term(|term| terms.push(term.to_vec()));
@@ -131,9 +132,9 @@ async fn start_from_level(samples: &[Sample], level: u32) -> (Rig, Arc<SampleInd
         asked: AtomicUsize::new(0),
     });
     let rig = Rig::with(|settings| settings.imap.search_visible_text = true).await;
-    rig.twin.set_level(level);
+    rig.twin.set_detail_format(format);
     rig.add_raw(samples.iter().map(Sample::raw)).await;
-    rig.twin.set_level(LEVEL_HIGHEST);
+    rig.twin.set_detail_format(DetailFormat::Current);
     (with_word_index(rig, Arc::clone(&index)), index)
 }
 
@@ -377,7 +378,7 @@ async fn word_index_gets_a_bounded_number_of_different_phrases() {
 
 #[tokio::test]
 async fn search_uses_the_email_index_but_does_not_build_it() {
-    let (rig, _) = start_from_level(&documents(), Feature::Emails.level() - 1).await;
+    let (rig, _) = start_with_format(&documents(), DetailFormat::WithoutThreadKeys).await;
     let (mut client, store): (_, &dyn Mailstore) = (rig.selected().await, &rig.twin);
     for is_indexed in [false, true] {
         assert_eq!(found(&mut client, "UID SEARCH BODY \"has shipped\"").await, [1].into());

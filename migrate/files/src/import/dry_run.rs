@@ -4,20 +4,11 @@ use std::collections::HashMap;
 
 use mailrook_admin_api::{AdminClient, AdminClientError, AdminRequest};
 use mailrook_migrate_mailbox::{
-    AccountDraft, AccountMail, Folder, FolderList, ForeignMessage, Grantee, MailError,
-    MessageOrigin, UidChoice,
+    AccountDraft, AccountMail, Folder, FolderList, ForeignMessage, Grantee, MailError, UidChoice,
 };
 use mailrook_types::{Address, Flags, Keyword, MailboxName, Rights, Uid, UidSet};
 
 use super::Import;
-
-/// Fails below the feature level of imports, at which origins can be looked up.
-pub(super) async fn check_level(mail: &AccountMail, list: &FolderList) -> Result<(), MailError> {
-    if let Some(folder) = list.folders.first() {
-        mail.find_origins(folder, vec![MessageOrigin::new(b"")]).await?;
-    }
-    Ok(())
-}
 
 /// Returns the flags of the messages that the folder lacks. It recognises a message by its origin, or
 /// by UID and size.

@@ -103,7 +103,6 @@ async fn import(
 ) -> Result<(), MailError> {
     let mail = AccountMail::connect(client.clone(), arguments.address.clone());
     let before = mail.folders().await?;
-    dry_run::check_level(&mail, &before).await?;
     let names = Names::new(arguments.into.clone(), mail.layout().await?, &before);
     let targets = names.map_folders(&source, report);
     let subscriptions = names.map_subscriptions(&source, &targets);

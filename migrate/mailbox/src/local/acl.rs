@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use mailrook_sharing::{
     MailboxRecreation, SHARING_OWNERS_MAX, ShareAudience, SharingOwners, delegation::AccountShares,
 };
-use mailrook_store_api::shard::{
-    AclEntry, AclGrantee, MailboxRef, adoption_change, adoption_query,
-};
+use mailrook_store_api::shard::{AclEntry, AclGrantee, adoption_change, adoption_query};
 use mailrook_types::{Address, MailboxId, MailboxName, Rights};
 
 use super::LocalAccount;
@@ -90,7 +88,6 @@ impl LocalAccount {
 
     /// Ensures that a folder that is about to be opened inherits no ACL.
     pub(super) async fn prevent_inheritance(&self, name: &MailboxName) -> Result<(), MailError> {
-        self.require_level().await?;
         if self.recreation(name, &[]).would_inherit().await? {
             self.recreate(name, Vec::new()).await?;
         }
@@ -133,10 +130,6 @@ impl LocalAccount {
     }
 
     async fn stored_acl(&self, id: MailboxId) -> Result<Vec<AclEntry>, MailError> {
-        if !self.has_level().await? {
-            let entries = self.store().access_list(self.id, MailboxRef::Id(id));
-            return entries.await?.ok_or(MailError::NoSuchFolder);
-        }
         self.query(adoption_query::acl(self.id, id)).await
     }
 

@@ -13,7 +13,7 @@ use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, OperationTracker, SharedTables,
     shard::{AdoptionChangeCall, ShardQueryCall, account_operation, adoption_change},
 };
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use parking_lot::Mutex;
 
 use crate::{
@@ -136,19 +136,8 @@ impl LocalAccount {
         &*self.stores.mailstore
     }
 
-    /// True if the cluster's feature level supports import and migration.
-    async fn has_level(&self) -> Result<bool, MailError> {
-        Ok(self.store().has_feature(Feature::Adoption).await?)
-    }
-
-    async fn require_level(&self) -> Result<(), MailError> {
-        let required = self.store().require(Feature::Adoption).await?;
-        required.map_err(|disabled| MailError::Refused(disabled.to_string()))
-    }
-
     /// Takes an operation sequence for a write.
     async fn take_sequence(&self) -> Result<OperationTracker, MailError> {
-        self.require_level().await?;
         let idle = self.sequences.lock().pop();
         match idle {
             Some(sequence) => Ok(sequence),
@@ -166,7 +155,6 @@ impl LocalAccount {
     }
 
     async fn query<T>(&self, query: ShardQueryCall<Option<T>>) -> Result<T, MailError> {
-        self.require_level().await?;
         let answer = self.store().read_account(self.id, query).await?;
         answer.ok_or(MailError::NoSuchFolder)
     }

@@ -24,9 +24,6 @@ const BODIES_AT_ONCE: usize = 32;
 
 impl LocalAccount {
     pub(super) async fn fence(&self) -> Result<Option<MigrationFence>, MailError> {
-        if !self.has_level().await? {
-            return Ok(None);
-        }
         let fence = adoption_query::fence(self.id);
         let fence = self.store().read_account(self.id, fence).await?;
         fence.ok_or(MailError::NoSuchAccount)
@@ -82,9 +79,6 @@ impl LocalAccount {
         id: MailboxId,
         after: Option<Uid>,
     ) -> Result<Vec<StoredUidl>, MailError> {
-        if !self.has_level().await? {
-            return Ok(Vec::new());
-        }
         let uidls = self.store().uidls(self.id, id, after).await?;
         uidls.ok_or(MailError::NoSuchFolder)
     }

@@ -15,8 +15,7 @@ use mailrook_store_api::{
 };
 use mailrook_test_wait::eventually;
 use mailrook_types::{
-    AccountId, Domain, Feature, MailboxName, ReversePath, Rights, RightsUpdate, StoreClientId,
-    Timestamp,
+    AccountId, Domain, MailboxName, ReversePath, Rights, RightsUpdate, StoreClientId, Timestamp,
 };
 
 use super::rig::{RemoteBehaviour, Rig, SHARD, ScriptedTransport, TIMEOUT};
@@ -280,17 +279,6 @@ async fn mail_from_an_untrusted_sender_is_held_and_gets_one_attempt_per_release(
     site.release_all().await;
     assert_eq!(site.run().await, []);
     assert_eq!(site.rig.remotes.delivered(), [REFUSING]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_level_14_a_failed_forward_bounces_and_nothing_is_held() {
-    let site = Site::new().await;
-    site.rig.store.set_level(Feature::Custody.level() - 1);
-    site.enqueue(site.forward(&[REFUSING], false)).await;
-    site.enqueue(site.mail("noreply@refusing.test", &[REFUSING])).await;
-    assert_eq!(site.run().await, []);
-    assert_eq!(site.rig.remotes.delivered(), [SENDER]);
-    assert_eq!(site.count(site.ann, "INBOX").await, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -56,16 +56,13 @@ struct HeldJob {
 }
 
 impl UndeliverableExpiry {
-    /// Runs one pass. Does nothing until the queue has [custody](MailQueue::has_custody).
+    /// Runs one pass.
     ///
     /// # Errors
     /// Part of the cluster was unreachable. The pass still covers the other shards, and counts only
     /// their mail against the limit.
     pub fn run(&self, now: Timestamp) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            if !self.queue.has_custody().await? {
-                return Ok(());
-            }
             let shards = self.queue.shards().await?;
             let passes = shards.iter().map(|shard| self.expire_old(*shard, now));
             let (mut used, mut occupied, mut result) = (0, Vec::new(), Ok(()));

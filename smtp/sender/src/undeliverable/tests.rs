@@ -5,11 +5,14 @@ use std::{sync::Arc, time::Duration};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, OutgoingMessage, PreparedMessage,
     meta::MetaCommand,
-    shard::{HoldOwner, HoldReason, JobHold, NewDeliveryJob, SenderTrust},
+    shard::{
+        DeliveryJobAction, DeliveryJobId, HoldOwner, HoldReason, JobHold, NewDeliveryJob,
+        SenderTrust,
+    },
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_trace::{Recorder, Tracer};
-use mailrook_types::{Feature, ShardId, Timestamp};
+use mailrook_types::{ShardId, Timestamp};
 
 use super::{
     failing_targets::{REUSED_FOR, TARGETS_MAX},
@@ -143,13 +146,14 @@ async fn longest_list_fits_in_a_setting_and_keeps_the_largest_targets() {
 }
 
 #[tokio::test]
-async fn holds_below_level_14_have_no_reason_and_never_expire() {
+async fn holds_without_a_reason_never_expire() {
     let cluster = MemoryCluster::new();
-    cluster.set_level(Feature::Custody.level() - 1);
-    let (reason, trust) = (HoldReason::Undeliverable, SenderTrust::Unauthenticated);
-    hold(&cluster, "kept", reason, trust, day(0)).await;
-    expiry(&cluster, 0).run(day(40)).await.unwrap();
-    cluster.set_level(Feature::Custody.level());
+    let jobs = mailrook_store_api::batch_jobs(vec![recipient("kept@remote.test")]).concat();
+    let message = Arc::new(PreparedMessage::new(TEXT).unwrap());
+    let queued =
+        cluster.enqueue(OutgoingMessage { envelope: envelope(), message, jobs }, None, None);
+    let job = DeliveryJobId { message: queued.await.unwrap().message.unwrap(), number: 0 };
+    cluster.change_jobs(SHARD, vec![job], DeliveryJobAction::Hold).await.unwrap();
     expiry(&cluster, 0).run(day(40)).await.unwrap();
     assert_eq!(cluster.summary(SHARD).await.unwrap().held, 1);
 }

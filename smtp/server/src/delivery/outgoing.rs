@@ -1,14 +1,11 @@
 //! Outbound part of a delivery: the checks for remote recipients, and enqueueing.
 
-use std::time::Duration;
-
 use mailrook_hooks::smtp_filter::SenderAuthentication;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
     MailboxRecipient, StoreError, Transmission, meta::LocalRecipient, shard::JobHold,
 };
-use mailrook_types::{Address, Feature, LocalPart, RecipientDelimiters};
-use tokio::time::timeout;
+use mailrook_types::{Address, LocalPart, RecipientDelimiters};
 
 use super::{
     DeliveryContext, DeliveryPlan, decision::QueuedPart, preparation::PreparedDelivery,
@@ -23,9 +20,6 @@ use crate::{
     policy::{self, recipient::RemoteDelivery},
     transaction::AcceptedRecipient,
 };
-
-/// Timeout for reading the cluster's feature level.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Separator of `user+mailbox` that the queue understands with any recipient delimiters.
 const SUBADDRESS_SEPARATOR: char = '+';
@@ -126,10 +120,6 @@ pub(super) async fn enqueue(
     };
     let is_external = |part: &QueuedPart| !prepared.rcpts[part.rcpt].resolved.external.is_empty();
     let defers = (queued.iter()).any(|part| !part.deferred_copies.is_empty() || is_external(part));
-    let keeps_enforcement =
-        defers && !prepared.enforced_junk.is_empty() && can_keep_enforcement(context).await?;
-    let keeps_provenance =
-        keeps_enforcement || (defers && can_keep_provenance(context, prepared).await?);
     let enqueuer = MessageEnqueuer {
         outgoing,
         builder: OutgoingMessageBuilder {
@@ -145,7 +135,7 @@ pub(super) async fn enqueue(
         fields: &prepared.added_fields,
         reverse_paths: &prepared.reverse_paths,
         is_junk_for_all: prepared.is_junk_for_all,
-        provenance: keeps_provenance.then_some(prepared.provenance),
+        provenance: defers.then_some(prepared.provenance),
     };
     let recipients = queued.iter().map(|part| {
         let rcpt = &prepared.rcpts[part.rcpt];
@@ -157,8 +147,7 @@ pub(super) async fn enqueue(
                 account: copy.account,
                 address: account_address(account, copy, &rcpt.resolved.address),
                 is_junk: copy.instead_of.is_some(),
-                is_junk_enforced: keeps_enforcement
-                    && prepared.enforced_junk.contains(&copy.account),
+                is_junk_enforced: prepared.enforced_junk.contains(&copy.account),
                 fields: prepared.fields_for(copy.account),
             })
         });
@@ -169,32 +158,6 @@ pub(super) async fn enqueue(
     let enqueued = enqueuer.enqueue(&recipients, transmission).await?;
     crate::message_trace::note_queued(&recipients, context.release_at(), hold);
     Ok(enqueued)
-}
-
-/// True if the queue can record that a rule enforces Junk. Fails while that is unknown, because a
-/// script could override the rule.
-async fn can_keep_enforcement(context: &DeliveryContext<'_>) -> Result<bool, StoreError> {
-    let level = context.shared.dependencies.mailstore.has_feature(Feature::QueuedJunk);
-    let unknown = |_| StoreError::Unavailable("cannot read the feature level".to_owned());
-    timeout(LEVEL_TIMEOUT, level).await.map_err(unknown)?
-}
-
-/// True if the cluster's feature level supports Sieve. Once support is known, no request is needed.
-/// Until then, an unavailable directory must not delay queueing, unless the account has no right
-/// to the author's signature: without a provenance, a redirect would get it.
-async fn can_keep_provenance(
-    context: &DeliveryContext<'_>,
-    prepared: &PreparedDelivery,
-) -> Result<bool, StoreError> {
-    let mailstore = &context.shared.dependencies.mailstore;
-    let level = timeout(LEVEL_TIMEOUT, mailstore.has_feature(Feature::Sieve));
-    let is_needed =
-        context.submitting_account().is_some() && !prepared.provenance.is_author_verified;
-    match level.await {
-        Ok(Ok(has_sieve)) => Ok(has_sieve),
-        _ if is_needed => Err(StoreError::Unavailable("cannot read the feature level".to_owned())),
-        _ => Ok(false),
-    }
 }
 
 /// Address that resolves to this account and, if a subaddress can express it, to the copy's target

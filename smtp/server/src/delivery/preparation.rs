@@ -18,7 +18,7 @@ use mailrook_store_api::{
     budget::Reservation,
     shard::{Custody, DeduplicationKey, JobHold, MessageProvenance, SenderTrust},
 };
-use mailrook_types::{AccountId, Feature, ReversePath};
+use mailrook_types::{AccountId, ReversePath};
 
 use super::{
     DeliveryContext, Discards,
@@ -237,7 +237,7 @@ pub(super) async fn prepare(
     if is_passed_on(context, &sender).await {
         custody.sender_trust = SenderTrust::Unverified;
     }
-    let is_forged = is_probably_forged(context, &instructions, custody.sender_trust).await;
+    let is_forged = is_probably_forged(&instructions, custody.sender_trust);
     limit_reports(&mut mail, &mut rcpts, &instructions.authentication, is_forged);
     let wants_report = |rcpt: &AcceptedRecipient| rcpt.notify.is_some_and(|notify| notify.success);
     let report_header = match rcpts.iter().any(wants_report) {
@@ -341,20 +341,10 @@ async fn is_passed_on(context: &DeliveryContext<'_>, sender: &ReversePath) -> bo
 
 /// True if no host may send a DSN for the message: it is spam, or fails SPF.
 ///
-/// Forwarded mail fails SPF too, and may bounce if its sender is the authenticated author. Below
-/// [`Feature::Custody`] it may not, because only then does a forwarding account keep a copy, and
-/// the queue has no other way to save the message.
-async fn is_probably_forged(
-    context: &DeliveryContext<'_>,
-    instructions: &DeliveryInstructions,
-    trust: SenderTrust,
-) -> bool {
-    if instructions.suppress_reports || !policy::fails_spf(&instructions.authentication) {
-        return instructions.suppress_reports;
-    }
-    let mailstore = &context.shared.dependencies.mailstore;
-    trust != SenderTrust::Trusted
-        || !matches!(mailstore.has_known_feature(Feature::Custody).await, Ok(true))
+/// Forwarded mail fails SPF too, and may bounce if its sender is the authenticated author.
+fn is_probably_forged(instructions: &DeliveryInstructions, trust: SenderTrust) -> bool {
+    instructions.suppress_reports
+        || policy::fails_spf(&instructions.authentication) && trust != SenderTrust::Trusted
 }
 
 /// Limits the DSNs that are sent if the envelope sender may be spoofed.

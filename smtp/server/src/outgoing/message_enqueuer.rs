@@ -34,7 +34,7 @@ pub(crate) struct DeferredCopy<'a> {
     /// Address of the account. Its subaddress names the mailbox.
     pub(crate) address: Address,
     pub(crate) is_junk: bool,
-    /// True if an enforced rule sends it to Junk, and all nodes can store that.
+    /// True if an enforced rule sends it to Junk.
     pub(crate) is_junk_enforced: bool,
     /// Header fields added to this copy.
     pub(crate) fields: &'a [u8],

@@ -143,7 +143,6 @@ pub(crate) async fn resolve_recipient(
     if let (Some(outgoing), true) = (lookup.outgoing, may_return)
         && let Some(sender) = srs_original_sender(outgoing, &address).await?
     {
-        relay::check_forward(Some(outgoing)).await?;
         return Ok(RecipientRoute {
             address,
             targets: Vec::new(),
@@ -241,7 +240,7 @@ impl RecipientLookup<'_> {
                     Box::pin(relay::check_postmasters(self.directory, &elsewhere)).await?;
                 }
                 if !(elsewhere.is_empty() && external.is_empty()) {
-                    relay::check_forward(self.outgoing).await?;
+                    relay::check_forward(self.outgoing)?;
                 }
                 let remote = match elsewhere.is_empty() {
                     true => RemoteDelivery::NoRemote,
@@ -255,7 +254,7 @@ impl RecipientLookup<'_> {
                     unfinished_domains::check(self.directory, &address.domain).await?;
                     recovery::check_unknown(self.directory).await?;
                 }
-                relay::check_relay(self.outgoing, self.authenticated, &address.domain).await?;
+                relay::check_relay(self.outgoing, self.authenticated, &address.domain)?;
                 (Vec::new(), RemoteDelivery::Relayed, Vec::new())
             }
             RecipientResolution::NoSuchUser => {

@@ -15,7 +15,7 @@ use crate::outgoing::OutgoingQueue;
 pub(crate) const RELAYING_DENIED: &str = "relaying denied";
 
 /// Checks a recipient in a domain that is not local.
-pub(crate) async fn check_relay(
+pub(crate) fn check_relay(
     outgoing: Option<&OutgoingQueue>,
     authenticated: bool,
     domain: &Domain,
@@ -25,7 +25,7 @@ pub(crate) async fn check_relay(
     }
     let text =
         || format!("outbound mail is disabled on this server, and {domain} is not a local domain");
-    can_enqueue(outgoing.ok_or_else(|| relay_refusal(text()))?).await
+    outgoing.map(drop).ok_or_else(|| relay_refusal(text()))
 }
 
 /// Defers mail if the server has no domains, which means that it is not configured yet or its
@@ -43,10 +43,10 @@ pub(crate) async fn check_domains(directory: &dyn AccountDirectory) -> Result<()
 
 /// Checks that mail for a local forwarding address can be forwarded. Delivering only to its local
 /// targets and silently dropping the rest would lose mail.
-pub(crate) async fn check_forward(outgoing: Option<&OutgoingQueue>) -> Result<(), SmtpReply> {
+pub(crate) fn check_forward(outgoing: Option<&OutgoingQueue>) -> Result<(), SmtpReply> {
     let text =
         "this address forwards to a remote recipient, but outbound mail is disabled on this server";
-    can_enqueue(outgoing.ok_or_else(|| relay_refusal(text.to_owned()))?).await
+    outgoing.map(drop).ok_or_else(|| relay_refusal(text.to_owned()))
 }
 
 /// Defers mail for a postmaster without a recipient, on a server that has no queue in which it could
@@ -62,18 +62,6 @@ pub(crate) async fn check_postmasters(
         }
     }
     Ok(())
-}
-
-/// Checks whether mail can be queued, which requires that all nodes have been upgraded.
-async fn can_enqueue(outgoing: &OutgoingQueue) -> Result<(), SmtpReply> {
-    match outgoing.dependencies.queue.is_ready().await {
-        Ok(true) => Ok(()),
-        Ok(false) => {
-            let text = "outbound mail is unavailable until all nodes are upgraded, try again later";
-            Err(SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::SYSTEM, text))
-        }
-        Err(error) => Err(store_unreachable(&error)),
-    }
 }
 
 fn relay_refusal(text: String) -> SmtpReply {

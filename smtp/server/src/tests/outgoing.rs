@@ -378,20 +378,6 @@ async fn a_large_message_needs_no_more_memory_than_its_own() {
 }
 
 #[tokio::test]
-async fn until_all_nodes_know_the_queue_mail_is_put_off() {
-    let rig = Rig::open().await;
-    rig.twin.set_has_queue(false);
-    let mut client = user(&rig).await;
-    client
-        .talk(&format!(
-            "C: MAIL FROM:<{USER}>\nS: 250\nC: RCPT TO:<a@one.test>\nS: 451 4.3.0 outbound mail is unavailable until all nodes"
-        ))
-        .await;
-    rig.twin.set_has_queue(true);
-    client.talk("C: RCPT TO:<a@one.test>\nS: 250").await;
-}
-
-#[tokio::test]
 async fn a_user_has_an_allowance() {
     let limit = |settings: &mut SmtpServerSettings| {
         settings.submission.messages_per_hour = 2;

@@ -11,7 +11,7 @@ use mailrook_store_api::{
     meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
     shard::{DeliveryJobAction, HoldOwner, HoldReason},
 };
-use mailrook_types::{Address, Domain, Feature, ShardId, Timestamp};
+use mailrook_types::{Address, Domain, ShardId, Timestamp};
 
 use super::{
     custody::{account, targets},
@@ -249,18 +249,6 @@ async fn copy_that_a_domain_and_the_site_hold_belongs_to_the_site() {
         let detail = format!("rule hold ({})", subject());
         assert_eq!(holds(&rig).await, [(USER2.to_owned(), HoldOwner::Site, detail)]);
     }
-}
-
-#[tokio::test]
-async fn rule_holds_mail_without_a_reason_below_level_14() {
-    let rig = Rig::open().await;
-    rig.twin.set_level(Feature::Custody.level() - 1);
-    add(&rig, None, Action::Hold, subject()).await;
-    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
-    offer(&mut mx, "a@client.test", &[USER1], "250").await;
-    let queued = rig.queued().await;
-    assert_eq!((held(&rig).await, &queued[0].hold), (1, &None));
-    assert_eq!(targets(&queued), [None]);
 }
 
 #[tokio::test]
@@ -562,12 +550,9 @@ async fn script_files_junk_elsewhere_unless_the_rule_is_enforced() {
 }
 
 #[tokio::test]
-async fn enforced_rule_keeps_a_queued_copy_in_junk_from_level_16() {
-    for (level, is_enforced, expected) in
-        [(16, true, (0, 1)), (16, false, (1, 0)), (15, true, (1, 0))]
-    {
+async fn enforced_rule_keeps_a_queued_copy_in_junk() {
+    for (is_enforced, expected) in [(true, (0, 1)), (false, (1, 0))] {
         let (rig, small) = (Rig::open().await, "small@example.test");
-        rig.twin.set_level(level);
         script(&rig, small, r#"fileinto "INBOX";"#).await;
         match is_enforced {
             true => enforce(&rig, Action::Junk, subject()).await,
@@ -584,7 +569,7 @@ async fn enforced_rule_keeps_a_queued_copy_in_junk_from_level_16() {
         };
         rig.twin.command(unlimited).await.unwrap();
         rig.run_queue().await;
-        assert_eq!(counts(&rig, small).await, expected, "{level}, {is_enforced}");
+        assert_eq!(counts(&rig, small).await, expected, "{is_enforced}");
     }
 }
 

@@ -47,15 +47,6 @@ pub(crate) fn compress_chunk(raw: &[u8]) -> BodyChunk {
     }
 }
 
-/// Encodes a chunk as releases before [`Feature::BodyParts`](mailrook_types::Feature::BodyParts)
-/// do.
-///
-/// # Errors
-/// [`StoreError::Internal`] if the chunk is damaged.
-pub fn to_legacy_chunk(chunk: &BodyChunk) -> Result<BodyChunk, StoreError> {
-    Ok(lz4::compress_chunk(&raw_chunk(chunk)?))
-}
-
 /// Decompresses a chunk.
 ///
 /// # Errors

@@ -73,7 +73,7 @@ proptest! {
         let chunks = encode(&message);
         prop_assert_eq!(chunks.len(), message.len().div_ceil(BodyChunk::RAW_LEN));
         for (chunk, raw) in chunks.iter().zip(message.chunks(BodyChunk::RAW_LEN)) {
-            prop_assert!(to_legacy_chunk(chunk).unwrap() == lz4::compress_chunk(raw));
+            prop_assert!(*raw_chunk(chunk).unwrap() == *raw);
         }
         for (start, end) in ranges {
             let end = end.index(message.len()) + 1;

@@ -41,6 +41,12 @@ fn stored(raw: &[u8]) -> Vec<u8> {
     prepared.to_new_body(BodySource::Inline(Vec::new())).detail
 }
 
+fn remove_summary(detail: &mut Vec<u8>) {
+    if let Some((keys, _, rest)) = super::split(detail) {
+        *detail = [&[super::V3][..], keys, rest].concat();
+    }
+}
+
 proptest! {
     #[test]
     fn summary_selects_the_same_bytes_as_the_header(
@@ -76,7 +82,7 @@ fn summary_keeps_its_format() {
     let summary = DetailSummary::of(sample);
     assert_eq!(Vec::from_iter(summary.part_sizes()), [(53, 2)]);
     assert_eq!(summary.header_with(&["X-A"]), None);
-    DetailSummary::remove_from(&mut detail);
+    remove_summary(&mut detail);
     assert_eq!(detail, older);
 }
 
@@ -96,7 +102,7 @@ fn restored_message_gains_a_summary() {
     let raw = b"Subject: x\r\n\r\ntext";
     let prepared = PreparedMessage::new(raw).unwrap();
     let mut body = prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec()));
-    DetailSummary::remove_from(&mut body.detail);
+    remove_summary(&mut body.detail);
     let restored = PreparedMessage::from_stored(body).unwrap();
     let body = restored.to_new_body(BodySource::Inline(Vec::new()));
     assert_eq!(body.detail, stored(raw));
@@ -137,7 +143,7 @@ fn summary_adds_at_most_250_bytes_on_disk() {
     };
     let mut details = Vec::from_iter((0..300).map(|n| stored(list_post(n).as_bytes())));
     let with_summary = bytes_per_message(&details);
-    details.iter_mut().for_each(DetailSummary::remove_from);
+    details.iter_mut().for_each(remove_summary);
     let added = with_summary - bytes_per_message(&details);
     assert!(added <= 250, "{added} bytes");
 }

@@ -15,7 +15,7 @@ use mailrook_cold::{ColdView, TierError};
 use mailrook_kv::{decode, encode};
 use mailrook_mailbox::{BodyChunk, ChunkCondition, ChunkRemains, ColdPart, inspect_chunk};
 use mailrook_store_api::StoreError;
-use mailrook_types::{BlobHash, Feature, NodeId, ShardId};
+use mailrook_types::{BlobHash, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::timeout};
 
@@ -38,9 +38,6 @@ impl GroupClient {
         hash: BlobHash,
         number: u32,
     ) -> Result<BodyChunk, StoreError> {
-        let level = self.feature_level_for(Feature::LostBodies.level()).await?;
-        let enabled = Feature::LostBodies.require(level);
-        enabled.map_err(|disabled| StoreError::Damaged(disabled.to_string()))?;
         let mut nodes = BTreeSet::from_iter(self.routes.connectivity.peers.peer_ids());
         nodes.insert(self.routes.connectivity.network.node_id());
         let mut calls = FuturesUnordered::new();

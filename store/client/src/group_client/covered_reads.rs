@@ -17,7 +17,7 @@ use mailrook_kv::{KvError, decode};
 use mailrook_mailbox::{ShardAnswer, ShardQuery, execute_query};
 use mailrook_store_api::StoreError;
 use mailrook_store_api::call_context::{Leadership, SharedBarrier};
-use mailrook_types::{Feature, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 
 use super::{
     AttemptError, CallEffect, GroupClient, answer_shard_query, follower_query::VersionedAnswer,
@@ -86,8 +86,7 @@ impl GroupClient {
         let answer = match self.encode_follower_query(shard, node, query, covered_term) {
             Some(request) => decode::<VersionedAnswer>(&self.call(node, request).await?),
             None => {
-                let term = covered_term.filter(|_| self.level.has_reached(Feature::CoveredQueries));
-                let reply = self.call(node, self.encode_query(shard, query, term)).await?;
+                let reply = self.call(node, self.encode_query(shard, query, covered_term)).await?;
                 ShardAnswer::decode(&reply).map(|answer| (answer, None))
             }
         };

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mailrook_cluster::ConsensusGroup;
 use mailrook_kv::{KvError, ReadView, decode_prefix, encode, encode_exact};
 use mailrook_mailbox::{MailboxVersion, ShardAnswer, ShardQuery, answered_version, execute_query};
-use mailrook_types::{Feature, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -44,7 +44,7 @@ impl GroupClient {
     ) -> Option<Bytes> {
         let needs_barrier =
             !matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. });
-        if !needs_barrier || !self.level.has_reached(Feature::FollowerQueries) {
+        if !needs_barrier {
             return None;
         }
         let replica = self.local_replica(shard)?;

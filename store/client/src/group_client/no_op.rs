@@ -15,7 +15,7 @@ use mailrook_mailbox::{
     AccountOperation, AccountOperationReply, NoOpCheck, ShardAnswer, ShardQuery,
 };
 use mailrook_store_api::{OperationTracker, Readback};
-use mailrook_types::{AccountId, Feature, NodeId, ShardId};
+use mailrook_types::{AccountId, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
@@ -67,9 +67,7 @@ impl StoreClient {
         let (leader, term) = replica.leader_and_term()?;
         let target = match groups.remote_leader(shard) {
             None => CallTarget::Local(replica),
-            Some(node) if node == leader && self.has_reached(Feature::NoOpChecks) => {
-                CallTarget::Remote(node)
-            }
+            Some(node) if node == leader => CallTarget::Remote(node),
             Some(_) => return None,
         };
         let queries = readback.queries.clone();

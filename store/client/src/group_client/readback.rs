@@ -12,7 +12,7 @@ use mailrook_cluster::ConsensusGroup;
 use mailrook_kv::{ANSWER_BYTES_MAX, decode, encode};
 use mailrook_mailbox::{ShardAnswer, ShardCommandCall, ShardQuery, ShardReply, execute_query};
 use mailrook_store_api::{Readback, StoreError};
-use mailrook_types::{Feature, ShardId};
+use mailrook_types::ShardId;
 use tokio::time::timeout;
 
 use super::{AttemptError, CallEffect, GroupClient, covered_reads::failure, internal};
@@ -40,10 +40,7 @@ impl StoreClient {
     ) -> Result<T, StoreError> {
         let groups = &self.inner.groups;
         readback.answers.clear();
-        if readback.queries.is_empty()
-            || groups.remote_leader(shard).is_none()
-            || !self.has_reached(Feature::Readback)
-        {
+        if readback.queries.is_empty() || groups.remote_leader(shard).is_none() {
             return groups.write_shard(shard, call).await;
         }
         groups.check_sendable(call.request.required_feature()).await?;

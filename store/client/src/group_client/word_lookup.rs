@@ -17,7 +17,7 @@ use mailrook_kv::{decode, encode};
 use mailrook_search_text::Keyword;
 use mailrook_store_api::{AttachmentTexts, LocalWordIndex, WordMatches, WordReply, WordRequest};
 use mailrook_transport::LinkState;
-use mailrook_types::{AccountId, BlobHash, Feature, MessageId, NodeId, ShardId};
+use mailrook_types::{AccountId, BlobHash, MessageId, NodeId, ShardId};
 use tokio::time::timeout;
 
 use crate::{
@@ -68,10 +68,6 @@ impl StoreClient {
         keywords: Vec<Keyword>,
     ) -> Option<WordMatches> {
         let shard = self.shard_of(account).await.ok()??;
-        if self.inner.groups.local_replica(shard).is_none() {
-            // Refreshes the cached feature level.
-            self.is_enabled(Feature::WordLookups).await.ok()?;
-        }
         let request =
             |catches_up| WordRequest::Find { keywords: keywords.clone(), newest, catches_up };
         let mut best: Option<(NodeId, WordMatches)> = None;
@@ -132,10 +128,8 @@ impl StoreClient {
         }
         let body = encode(&(account, WordRequest::Extracted(messages)));
         let request = wire::encode_request(shard, StoreRequestKind::WordLookup, &body);
-        let call = async {
-            groups.defer_without(Feature::ColdTier).await.ok()?;
-            decode::<Option<WordReply>>(&groups.call(node, request).await.ok()?).ok()
-        };
+        let call =
+            async { decode::<Option<WordReply>>(&groups.call(node, request).await.ok()?).ok() };
         match timeout(CATCH_UP_TIMEOUT, call).await {
             Ok(Some(None)) => None,
             Ok(Some(Some(WordReply::Extracted(texts)))) => Some(texts),
@@ -149,9 +143,6 @@ impl StoreClient {
         let connectivity = &groups.routes.connectivity;
         let own = connectivity.network.node_id();
         let mut nodes = Vec::from_iter(groups.local_replica(shard).map(|_| own));
-        if !self.has_reached(Feature::WordLookups) {
-            return nodes;
-        }
         nodes.extend(groups.remote_leader(shard));
         for node in connectivity.peers.peer_ids() {
             if node != own

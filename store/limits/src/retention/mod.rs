@@ -16,7 +16,7 @@ use mailrook_recovery_state::has_unmerged_history;
 use mailrook_shard::{CommandRefusal, Retention, RetentionState, retention_call};
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{AccountDirectory, Mailstore, MailstoreCalls, StoreError};
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 use serde::{Deserialize, Serialize};
 
 /// Maximum attempts at setting a retention that others are setting too.
@@ -180,7 +180,7 @@ pub async fn complete_purge(
     account: AccountId,
 ) -> Result<(), StoreError> {
     let is_purging = || mailstore.read_account(account, retention_call::is_purging(account));
-    if !mailstore.has_feature(Feature::KeptMail).await? || !is_purging().await? {
+    if !is_purging().await? {
         return Ok(());
     }
     let mut sequence = mailstore.open_operation_sequence().await?;

@@ -1,4 +1,4 @@
-//! Indexing of emails that were stored below the feature level of threads.
+//! Indexing of emails that were stored without thread keys.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use mailrook_mailbox::{EmailRecord, MailboxRef};
 use mailrook_meta::{MetaCommand, MetaReply, NewAccount};
 use mailrook_store_api::{AccountDirectory, AppendRequest, Mailstore, PreparedMessage};
 use mailrook_types::{
-    AccountId, Address, Domain, Feature, Flags, MailboxName, MessageId, ThreadId, Timestamp,
+    AccountId, Address, Domain, Flags, MailboxName, MessageId, ThreadId, Timestamp,
 };
 
-use crate::MemoryCluster;
+use crate::{DetailFormat, MemoryCluster};
 
 async fn account(cluster: &MemoryCluster) -> AccountId {
     let domain = Domain::parse("example.test").unwrap();
@@ -49,14 +49,13 @@ async fn old_mail_is_in_the_same_threads_as_new_mail() {
         let cluster = MemoryCluster::new();
         let store: &dyn Mailstore = &cluster;
         let account = account(&cluster).await;
-        cluster.set_level(Feature::Emails.level() - 1);
+        cluster.set_detail_format(DetailFormat::WithoutThreadKeys);
         for (number, header) in [QUESTION, ANSWER, OTHER].iter().enumerate() {
             if number == old {
-                cluster.set_level(Feature::Emails.level());
+                cluster.set_detail_format(DetailFormat::Current);
             }
             append(store, account, header).await;
         }
-        cluster.set_level(Feature::Emails.level());
         let ids = vec![MessageId(2), MessageId(9), MessageId(1), MessageId(3)];
         let emails = store.emails(account, ids, true).await.unwrap().unwrap();
         let thread = |email: &EmailRecord| (email.message.0, email.thread.0);

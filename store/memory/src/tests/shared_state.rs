@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply};
 use mailrook_shared_state::{
     Change, Codec, Edit, NotACounter, Setting, Swap, Table, UPDATE_ATTEMPTS_MAX,
 };
-use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture, shard::SharedTableId};
-use mailrook_types::{Feature, Timestamp};
+use mailrook_store_api::{StoreError, shard::SharedTableId};
+use mailrook_types::Timestamp;
 
 use crate::MemoryCluster;
 
@@ -101,43 +100,20 @@ async fn batch_returns_each_result_and_rows_expire() {
     assert_eq!(NUMBERS.get(&store, b"k").await.unwrap(), None);
 }
 
-/// Directory of a cluster with a node that does not know conditional settings.
-struct OlderDirectory(MemoryCluster);
-
-impl AccountDirectory for OlderDirectory {
-    fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
-        assert!(matches!(command, MetaCommand::PutSetting { .. }));
-        AccountDirectory::command(&self.0, command)
-    }
-
-    fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-        Box::pin(async move {
-            let mut answer = AccountDirectory::query(&self.0, query).await?;
-            if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                settings.feature_level = Feature::ConditionalSettings.level() - 1;
-            }
-            Ok(answer)
-        })
-    }
-}
-
 #[tokio::test]
 async fn setting_update_keeps_a_concurrent_change() {
-    let (current, older) = (MemoryCluster::new(), OlderDirectory(MemoryCluster::new()));
-    let directories: [&dyn AccountDirectory; 2] = [&current, &older];
-    for directory in directories {
-        let updated = SETTING.update(directory, |number| {
-            if number.is_none() {
-                assert_eq!(at_once(SETTING.get_or_insert(directory, 10)), 10);
-            }
-            Ok::<_, StoreError>(Some(number.unwrap_or(0) + 1))
-        });
-        assert_eq!(updated.await.unwrap(), Some(11));
-        assert_eq!(SETTING.get_or_insert(directory, 5).await.unwrap(), 11);
-        let removed = SETTING.compare_and_put(directory, Some(b"11".to_vec()), None);
-        assert_eq!(removed.await.unwrap(), Swap::Written);
-        assert_eq!(SETTING.get(directory).await.unwrap(), None);
-    }
+    let directory = &MemoryCluster::new();
+    let updated = SETTING.update(directory, |number| {
+        if number.is_none() {
+            assert_eq!(at_once(SETTING.get_or_insert(directory, 10)), 10);
+        }
+        Ok::<_, StoreError>(Some(number.unwrap_or(0) + 1))
+    });
+    assert_eq!(updated.await.unwrap(), Some(11));
+    assert_eq!(SETTING.get_or_insert(directory, 5).await.unwrap(), 11);
+    let removed = SETTING.compare_and_put(directory, Some(b"11".to_vec()), None);
+    assert_eq!(removed.await.unwrap(), Swap::Written);
+    assert_eq!(SETTING.get(directory).await.unwrap(), None);
 }
 
 #[tokio::test]

@@ -245,7 +245,7 @@ function testOf({ field, header, operator, value }: Condition, foldsUnicode: boo
   const names = field === "body" ? [] : [field === "header" ? constant(header) : HEADERS[field]];
   const operands = [matchType, ...names, constant(key)].join(" ");
   if (!foldsUnicode || !/\P{ASCII}/u.test(value)) return `${not}${test} ${operands}`;
-  // Below feature level 14, the server lacks the comparator (RFC 5463 §4).
+  // The comparator is optional (RFC 5463 §4), so the script also runs on a server without it.
   required.add("ihave");
   const unicode = `${test} :comparator "${UNICODE_CASEMAP}" ${operands}`;
   return `${not}anyof (${test} ${operands}, allof (ihave "comparator-${UNICODE_CASEMAP}", ${unicode}))`;

@@ -19,7 +19,6 @@ use mailrook_store_api::{
         limits::{CARDS_BYTES_MAX, CARDS_MAX},
     },
 };
-use mailrook_types::Feature;
 use serde_json::json;
 use tokio::task::yield_now;
 
@@ -42,10 +41,6 @@ pub(crate) async fn set(
     let set = SetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
     let (store, account) = (&methods.store, context.account(&set.account_id)?);
-    let required = store.require(Feature::Contacts).await;
-    if let Err(disabled) = required.map_err(store_error)? {
-        return Err(MethodError::new(MethodErrorType::Forbidden, disabled));
-    }
     let state = found(store.cards(account, &[]).await)?.state;
     let old_state = state_string(state);
     set.check_state(&old_state)?;

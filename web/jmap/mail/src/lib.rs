@@ -39,7 +39,7 @@ use mailrook_bayes::JunkTrainer;
 use mailrook_cache::Cache;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
 use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, StoreError};
-use mailrook_types::{AccountId, Feature, MailboxName, MessageId, ModSeq};
+use mailrook_types::{AccountId, MailboxName, MessageId, ModSeq};
 use serde_json::{Value, json};
 
 pub use crate::{
@@ -161,10 +161,6 @@ impl MailMethods {
         call: Invocation,
         context: &mut CallContext,
     ) -> Result<Vec<Invocation>, MethodError> {
-        let required = self.store.require(Feature::Emails).await;
-        if let Err(disabled) = required.map_err(store_error)? {
-            return Err(MethodError::new(MethodErrorType::ServerUnavailable, disabled));
-        }
         let arguments = Arguments::new(call.arguments);
         match &*call.name {
             "Mailbox/get" => mailbox::get(self, arguments, context).await,

@@ -5,8 +5,7 @@ use mailrook_jmap::{
     Arguments, CallContext, Invocation, MethodError, SetArguments, SetError, SetErrorType,
 };
 use mailrook_shared_state::policies;
-use mailrook_store_api::{DirectoryCalls, StoreError, meta::meta_query};
-use mailrook_types::Feature;
+use mailrook_store_api::StoreError;
 use serde_json::{Map, Value};
 
 use crate::{PrincipalMethods, read_error, refuse_set, view::View};
@@ -59,10 +58,6 @@ impl PrincipalMethods {
         }
         if view.is_name_from_ldap {
             return Ok(Err(forbidden("your name is managed in the LDAP directory")));
-        }
-        let cluster = self.directory.read(meta_query::cluster_settings()).await?;
-        if let Err(disabled) = Feature::DisplayNames.require(cluster.feature_level) {
-            return Ok(Err(forbidden(disabled)));
         }
         let change = DisplayName::change(view.user, name.as_ref());
         let changed = policies::change(&*self.directory, vec![change]).await?;

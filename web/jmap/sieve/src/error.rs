@@ -81,7 +81,7 @@ impl From<SieveError> for Failure {
             SieveError::InvalidSetting { property, reason } => {
                 explained(SetError::invalid_properties([*property], &error), reason)
             }
-            SieveError::NotSupportedYet | SieveError::Refused(_) => new(SetErrorType::Forbidden),
+            SieveError::Refused(_) => new(SetErrorType::Forbidden),
             SieveError::Store(error) => return error.clone().into(),
             SieveError::StateMismatch | SieveError::NoSuchAccount => {
                 return Failure::Call(method_error(error.clone()));

@@ -17,7 +17,7 @@ use mailrook_store_api::{
     IDENTITIES_ANNOTATION, MailstoreCalls, StoreError,
     shard::{AnnotationUpdate, CommandRefusal, SERVER_MAILBOX_ID, account_operation},
 };
-use mailrook_types::{AccountId, Address, Feature};
+use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -166,9 +166,8 @@ impl Identities {
         objects.collect()
     }
 
-    /// Returns the identities that the user has added or changed, as they are stored. Below the
-    /// feature level they keep their name, because an older node would read none as an empty one.
-    fn customized(&self, has_display_names: bool) -> BTreeMap<Id, Value> {
+    /// Returns the identities that the user has added or changed, as they are stored.
+    fn customized(&self) -> BTreeMap<Id, Value> {
         let objects = self.all.iter().map(|(id, one)| (id.clone(), json!(one)));
         let mut customized: BTreeMap<Id, Value> = objects.collect();
         for sender in &self.senders {
@@ -176,7 +175,6 @@ impl Identities {
             if self.all.get(&id) == Some(&Identity::new(sender, &self.default_name)) {
                 customized.remove(&id);
             } else if let Some(Value::Object(object)) = customized.get_mut(&id)
-                && has_display_names
                 && object.get("name").and_then(Value::as_str) == Some(self.default_name.of(sender))
             {
                 object.remove("name");
@@ -309,9 +307,7 @@ impl SubmissionMethods {
         account: AccountId,
         identities: &Identities,
     ) -> Result<(), MethodError> {
-        let has_level = self.mailstore.has_feature(Feature::DisplayNames).await;
-        let customized = identities.customized(has_level.map_err(store_error)?);
-        let value = serde_json::to_vec(&customized).unwrap_or_default();
+        let value = serde_json::to_vec(&identities.customized()).unwrap_or_default();
         match self.annotate(account, IDENTITIES_ANNOTATION, value).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(refusal)) => Err(MethodError::new(MethodErrorType::RequestTooLarge, refusal)),

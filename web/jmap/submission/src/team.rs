@@ -17,7 +17,7 @@ use mailrook_store_api::{
     meta::{LoginAccount, PolicyKind, PolicySelection, PolicySubject},
     shard::{CommandRefusal, SERVER_MAILBOX_ID},
 };
-use mailrook_types::{AccountId, Address, Feature, Rights};
+use mailrook_types::{AccountId, Address, Rights};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -54,7 +54,7 @@ pub(crate) struct Team {
 }
 
 impl SubmissionMethods {
-    /// Reads the teams of a user. There are none while older nodes would ignore their profiles.
+    /// Reads the teams of a user.
     pub(crate) async fn teams_of(&self, user: &LoginAccount) -> Result<Vec<Team>, StoreError> {
         if user.senders.len() == 1 {
             return Ok(Vec::new());
@@ -62,7 +62,7 @@ impl SubmissionMethods {
         let member = PolicySubject::Account(user.record.id);
         let selection = PolicySelection::GrantedTo(PolicyKind::SEND_AS, member.clone());
         let grants = policies::records(&*self.directory, selection).await?;
-        if grants.is_empty() || !self.mailstore.has_feature(Feature::TeamIdentities).await? {
+        if grants.is_empty() {
             return Ok(Vec::new());
         }
         let mut shares = DelegatedAccess::of(&*self.directory, member).await?;

@@ -1,36 +1,11 @@
 //! Password changes in LDAP, and the sessions of the old password.
 
-use mailrook_store_api::{
-    StoreFuture,
-    meta::{MetaAnswer, MetaQuery, MetaReply},
-};
-use mailrook_types::Feature;
-
 use super::*;
 use crate::{
     BrowserLogin, BrowserLogins, LoginGrant, add_app_password,
     ldap_logins::REFUSED_USERS_MIN,
     password_changes::{RENEWAL_WINDOW, RENEWALS_MAX, renew_password},
 };
-
-/// Directory of a cluster that has not reached [`Feature::PasswordRenewal`].
-struct OlderDirectory(MemoryCluster);
-
-impl AccountDirectory for OlderDirectory {
-    fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
-        panic!("older nodes cannot decode {command:?}")
-    }
-
-    fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-        Box::pin(async move {
-            let mut answer = AccountDirectory::query(&self.0, query).await?;
-            if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                settings.feature_level = Feature::PasswordRenewal.level() - 1;
-            }
-            Ok(answer)
-        })
-    }
-}
 
 /// Logs in as Ann, and returns the grant by which the revocation watcher judges the session.
 async fn session(node: &Node, password: &str) -> LoginGrant {
@@ -141,20 +116,6 @@ async fn two_valid_passwords_cause_few_renewals_and_the_old_one_ends_last() {
     sleep(RENEWAL_WINDOW).await;
     session(&node, "second").await;
     assert!(is_open(&site, &new).await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn change_ends_no_session_below_the_feature_level() {
-    let site = Site::new().await;
-    let mut node = site.node();
-    let directory = Arc::new(OlderDirectory(site.cluster.clone()));
-    let (source, tables) = (Arc::clone(&site.source), Arc::new(site.cluster.clone()));
-    let ldap = LdapLogins::new(source, directory, tables, site.settings);
-    node.services.foreign_passwords = Arc::new(ForeignPasswords::default().with_ldap(ldap));
-    let old = session(&node, "first").await;
-    site.source.set_password("id-ann", "second");
-    session(&node, "second").await;
-    assert!(is_open(&site, &old).await);
 }
 
 #[tokio::test(start_paused = true)]

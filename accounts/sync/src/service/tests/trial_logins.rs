@@ -66,7 +66,7 @@ async fn explanation_fails_while_the_limit_defers_the_right_password() {
         name: "ann",
     };
     let ann = login.account().await.unwrap().unwrap();
-    assert!(mailrook_auth::revoke_sessions(&site.store, ann.id).await.unwrap());
+    mailrook_auth::revoke_sessions(&site.store, ann.id).await.unwrap();
     assert_eq!(failures(&service, "CORP\\ann", Some("right")).await, "");
 }
 

@@ -7,7 +7,7 @@ use mailrook_budget::sizing::MemoryShare;
 use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{Date, SearchKey};
 use mailrook_store_api::{Mailstore, shard::MessageIndexEntry};
-use mailrook_types::{AccountId, Feature, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
+use mailrook_types::{AccountId, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
 
 use super::scan::INDEX_PAGE;
 use crate::{
@@ -85,17 +85,14 @@ impl SearchBounds {
     }
 
     /// Restricts the candidates to messages with the requested flags, which the store finds without
-    /// reading each message. Returns false if no flags are requested, or if some nodes do not
-    /// support this yet.
+    /// reading each message. Returns false if no flags are requested.
     pub(super) async fn apply_flags(
         &mut self,
         store: &dyn Mailstore,
         selected: &SelectedMailbox,
     ) -> Result<bool, CommandError> {
         let flags = (self.with, self.without);
-        if flags == (SystemFlags::NONE, SystemFlags::NONE)
-            || !store.has_feature(Feature::ShortReads).await?
-        {
+        if flags == (SystemFlags::NONE, SystemFlags::NONE) {
             return Ok(false);
         }
         let (account, mailbox) = (selected.account, selected.id);
@@ -107,16 +104,13 @@ impl SearchBounds {
         Ok(true)
     }
 
-    /// Restricts the candidates to messages that may have the requested keyword, if all nodes
-    /// support this.
+    /// Restricts the candidates to messages that may have the requested keyword.
     pub(super) async fn apply_keyword(
         &mut self,
         store: &dyn Mailstore,
         selected: &SelectedMailbox,
     ) -> Result<(), CommandError> {
-        if let Some(keyword) = self.keyword.take()
-            && store.has_known_feature(Feature::KeywordSearch).await?
-        {
+        if let Some(keyword) = self.keyword.take() {
             let found = store
                 .keyword_candidates(selected.account, selected.id, self.uids.take(), keyword)
                 .await?

@@ -14,7 +14,7 @@ use mailrook_store_api::{
     KeywordMatches, Mailstore, MailstoreCalls, MessageSet, StoreError,
     shard::{EmailDetail, MessageDetail, shard_query},
 };
-use mailrook_types::{AccountId, BodyPart, Feature, MailboxId, MessageId, UidSet};
+use mailrook_types::{AccountId, BodyPart, MailboxId, MessageId, UidSet};
 
 use crate::session::SelectedMailbox;
 
@@ -76,10 +76,6 @@ impl Phrases {
         let Some(last) = selected.sequence_map.last().filter(|_| !self.keywords.is_empty()) else {
             return Ok(PhraseHits::default());
         };
-        // The hits are read by their IDs.
-        if !store.has_feature(Feature::Emails).await? {
-            return Ok(PhraseHits::default());
-        }
         // A replica that lags waits for the mailbox's last message.
         let (account, uids) = (selected.account, UidSet::from_range(last..=last));
         let entries = store.index(account, selected.id, uids, 1).await?.unwrap_or_default();

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use mailrook_imap_proto::{command::SearchKey, response::ObjectId};
 use mailrook_store_api::{Mailstore, StoreError};
-use mailrook_types::{AccountId, Feature, MessageId, ThreadId};
+use mailrook_types::{AccountId, MessageId, ThreadId};
 
 /// Emails of the threads that a search names.
 type ThreadEmails = BTreeMap<ThreadId, Vec<MessageId>>;
@@ -39,7 +39,7 @@ pub(super) async fn resolve_threads<'k>(
     key: &'k SearchKey,
 ) -> Result<Cow<'k, SearchKey>, StoreError> {
     let is_thread = |key: &SearchKey| matches!(key, SearchKey::ThreadId(_));
-    if !key.any(&is_thread) || !store.has_feature(Feature::Emails).await? {
+    if !key.any(&is_thread) {
         return Ok(Cow::Borrowed(key));
     }
     let mut wanted = Vec::new();

@@ -14,10 +14,10 @@ use mailrook_mailbox::{MailboxRef, ShardAnswer, ShardQuery};
 use mailrook_read_ahead::BodyReadAhead;
 use mailrook_store_api::{AppendRequest, Mailstore, PreparedMessage, copy_body_range};
 use mailrook_store_client::{StoreClient, StoreClientOptions};
-use mailrook_types::{AccountId, Feature, Flags, MailboxName, Timestamp};
+use mailrook_types::{AccountId, Flags, MailboxName, Timestamp};
 use parking_lot::{Condvar, Mutex};
 
-use crate::client::rig::{Meddler, add_account, meddled_client, open, raise_level};
+use crate::client::rig::{Meddler, add_account, meddled_client, open};
 
 const IN_FLIGHT_MIN: usize = 16;
 
@@ -112,8 +112,6 @@ pub(super) async fn store_message(
     client: &StoreClient,
     text: &str,
 ) -> (AccountId, Arc<PreparedMessage>) {
-    raise_level(client, Feature::BodyRanges.level()).await;
-    assert!(client.has_reached(Feature::BodyRanges));
     let account = add_account(client, "a").await;
     let message = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
     let append = AppendRequest {

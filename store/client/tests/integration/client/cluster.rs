@@ -13,7 +13,7 @@ use std::{
 use crate::client::rig::{
     add_account,
     closing::{remove_after_close, wait_for_close_at_end},
-    message, raise_level,
+    message,
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -41,7 +41,7 @@ use mailrook_transport::{
     ITEM_BYTES_MAX, NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers,
 };
 use mailrook_types::{
-    AccountId, Feature, Flags, MailboxName, NodeId, ReplicaCapabilities, ShardId, StalledCallCause,
+    AccountId, Flags, MailboxName, NodeId, ReplicaCapabilities, ShardId, StalledCallCause,
     Timestamp, Uid, UidSet,
 };
 use parking_lot::Mutex;
@@ -290,7 +290,6 @@ async fn a_maildrop_stays_locked_when_a_leader_dies() {
     let mut cluster = Cluster::new(3, 0).await;
     let first = *cluster.members.keys().next().unwrap();
     let account = add_account(&cluster.members[&first].client, "user").await;
-    raise_level(&cluster.members[&first].client, Feature::MaildropLocks.level()).await;
     let dead = cluster.until_led(ShardId(1)).await;
     let survivors = cluster.members.iter().filter(|(id, _)| **id != dead);
     let clients: Vec<StoreClient> = survivors.map(|(_, member)| member.client.clone()).collect();

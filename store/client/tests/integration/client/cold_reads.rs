@@ -14,12 +14,12 @@ use mailrook_mailbox::{
 };
 use mailrook_store_api::{Mailstore, StoreError, TierWait};
 use mailrook_store_client::{ShardCalls, ShardClient, StoreClient, StoreClientOptions};
-use mailrook_types::{Feature, ShardId};
+use mailrook_types::ShardId;
 use parking_lot::Mutex;
 
 use crate::client::{
     body_reads::store_message,
-    rig::{client_of, open, raise_level},
+    rig::{client_of, open},
 };
 
 /// Tier with one pack.
@@ -88,7 +88,6 @@ async fn every_read_returns_cold_bytes_or_fails_temporarily() {
     let lines = String::from_iter((0..2_000).map(|line| format!("{line:064}\r\n")));
     let text = format!("Content-Transfer-Encoding: base64\r\n\r\n{lines}");
     let (account, message) = store_message(&client, &text).await;
-    raise_level(&client, Feature::ColdTier.level()).await;
     let (hash, size) = (message.hash(), message.size());
     let shard: ShardId = client.account_loads()[0].shard;
     let chunks = || client.read_shard(shard, shard_query::chunks(hash, 0, 1));

@@ -97,7 +97,7 @@ async fn resolved_recipients_are_not_looked_up_again() {
     let copies = Arc::new(Counting { copies: groups(), ..Counting::default() });
     let client = client(&copies, options);
     let mut sequence = client.open_operation_sequence().await.unwrap();
-    // The first delivery of a client also reads the cluster's feature level.
+    // The first delivery of a client also finds the leaders.
     let first = client.deliver(&mut sequence, delivery([other].into_iter()));
     assert!(matches!(first.await.unwrap()[..], [Ok(DeliveryOutcome::Delivered(_))]));
     let address = Address::parse("user@example.test").unwrap();

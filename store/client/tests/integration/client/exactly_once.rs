@@ -23,10 +23,10 @@ use mailrook_store_api::{
 };
 use mailrook_store_client::{StoreClient, StoreClientOptions};
 use mailrook_types::{
-    AccountId, Address, Feature, FlagUpdate, Flags, MailboxName, SystemFlags, Timestamp, UidSet,
+    AccountId, Address, FlagUpdate, Flags, MailboxName, SystemFlags, Timestamp, UidSet,
 };
 
-use crate::client::rig::{Meddler, add_account, meddled_client, message, open, raise_level};
+use crate::client::rig::{Meddler, add_account, meddled_client, message, open};
 
 /// Carries out every command, and loses every second reply.
 #[derive(Default)]
@@ -248,7 +248,6 @@ async fn a_delivery_that_was_held_back_is_no_new_message() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
     let client = forgetful_client(&node).await;
-    raise_level(&client, Feature::LateTransmissions.level()).await;
     let account = add_account(&client, "user").await;
     let same = message("the same bytes");
     let deliver = async |delivery| {

@@ -12,11 +12,9 @@ use mailrook_mailbox::{
 };
 use mailrook_store_api::{AppendRequest, Mailstore};
 use mailrook_store_client::{StoreClientOptions, state_machine_factory};
-use mailrook_types::{Feature, Flags, MailboxName, ShardId, Timestamp};
+use mailrook_types::{Flags, MailboxName, ShardId, Timestamp};
 
-use crate::client::rig::{
-    add_account, client_of, closing::wait_for_close_at_end, message, open, raise_level,
-};
+use crate::client::rig::{add_account, client_of, closing::wait_for_close_at_end, message, open};
 
 #[tokio::test]
 async fn removed_mail_is_purged_on_idle_shards() {
@@ -182,8 +180,6 @@ async fn commands_that_remove_bodies(count: u32) -> u32 {
         shards.any(|group| group.read_with_time(has_bodies_to_free).unwrap().unwrap())
     };
     assert!(is_left());
-    assert_eq!(client.remove_unused_bodies().await.unwrap(), 0, "not all nodes know the command");
-    raise_level(&client, Feature::EarlyBodyRemoval.level()).await;
     let commands = client.remove_unused_bodies().await.unwrap();
     assert!(!is_left());
     assert_eq!(client.remove_unused_bodies().await.unwrap(), 0);

@@ -5,9 +5,9 @@ use std::ops::Range;
 use mailrook_mailbox::{AccountOperation, MailboxRef, limits::KEYWORDS_MAX};
 use mailrook_store_api::{AppendRequest, Mailstore};
 use mailrook_store_client::StoreClientOptions;
-use mailrook_types::{Feature, FlagUpdate, Flags, Keyword, MailboxName, SystemFlags, Timestamp};
+use mailrook_types::{FlagUpdate, Flags, Keyword, MailboxName, SystemFlags, Timestamp};
 
-use crate::client::rig::{add_account, client_of, message, open, raise_level};
+use crate::client::rig::{add_account, client_of, message, open};
 
 fn flags(numbers: Range<usize>) -> Flags {
     let keyword = |number| Keyword::parse(&format!("k{number}")).unwrap();
@@ -15,7 +15,7 @@ fn flags(numbers: Range<usize>) -> Flags {
 }
 
 #[tokio::test]
-async fn unused_keywords_are_reclaimed_once_all_nodes_can() {
+async fn unused_keywords_are_reclaimed() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
     let groups = node.groups().map(|group| (group.shard(), group)).collect();
@@ -45,8 +45,6 @@ async fn unused_keywords_are_reclaimed_once_all_nodes_can() {
     };
     label(0..1).await.unwrap();
     let many = 1000..1000 + KEYWORDS_MAX - 1;
-    assert!(label(many.clone()).await.unwrap_err().is_keyword_limit());
-    raise_level(&client, Feature::KeywordReclaim.level()).await;
     label(many).await.unwrap();
     append(2000..2001).await.unwrap();
     // Now all are in use.

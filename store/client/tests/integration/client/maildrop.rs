@@ -7,19 +7,17 @@ use mailrook_mailbox::{
 };
 use mailrook_store_api::{AppendRequest, MaildropLockOutcome, Mailstore, OperationTracker};
 use mailrook_store_client::StoreClient;
-use mailrook_types::{AccountId, Feature, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
+use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
 
 use crate::client::{
     exactly_once::forgetful_client,
-    rig::{add_account, message, open, raise_level},
+    rig::{add_account, message, open},
 };
 
 const TAKE: MaildropLockAction = MaildropLockAction::Take { lease_ms: 600_000 };
 const RENEW: MaildropLockAction = MaildropLockAction::Renew { lease_ms: 600_000 };
 const DONE: Result<MaildropLockOutcome, CommandRefusal> = Ok(MaildropLockOutcome::Done);
 const IN_USE: Result<MaildropLockOutcome, CommandRefusal> = Ok(MaildropLockOutcome::InUse);
-const NOT_YET: Result<MaildropLockOutcome, CommandRefusal> =
-    Ok(MaildropLockOutcome::NotSupportedYet);
 
 /// POP3 session of one process.
 struct Session<'a> {
@@ -83,10 +81,6 @@ async fn one_process_at_a_time_holds_a_maildrop() {
 
     let mut first = Session::new(&one, account).await;
     let mut second = Session::new(&two, account).await;
-    for session in [&first, &second] {
-        assert_eq!(session.step(TAKE).await, NOT_YET, "not all nodes know it");
-    }
-    raise_level(&one, Feature::MaildropLocks.level()).await;
     assert_eq!(first.step(TAKE).await, DONE);
     assert_eq!(second.step(TAKE).await, IN_USE);
     assert_eq!(second.step(RENEW).await, Err(CommandRefusal::MaildropLost));

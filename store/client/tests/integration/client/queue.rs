@@ -9,14 +9,14 @@ use mailrook_mailbox::{
     QueuedMessageOrigin, QueuedRecipient, SenderTrust, TransportRequirements,
 };
 use mailrook_store_api::{
-    EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
+    EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage,
 };
 use mailrook_store_client::StoreClient;
-use mailrook_types::{Address, Feature, ReversePath, ShardId, StoreClientId, Timestamp};
+use mailrook_types::{Address, ReversePath, ShardId, StoreClientId, Timestamp};
 
 use crate::client::{
     exactly_once::forgetful_client,
-    rig::{message, open, raise_level},
+    rig::{message, open},
 };
 
 fn mail(message: &Arc<PreparedMessage>, to: &[&str]) -> OutgoingMessage {
@@ -113,24 +113,11 @@ async fn a_message_is_queued_once_and_claimed_on_its_shard() {
     let key = Some(DeduplicationKey([5; 32]));
     let to = ["a@one.test", "b@two.test"];
     let text = message("to others");
-    let early = client.enqueue(mail(&text, &to), key, None).await;
-    assert!(
-        matches!(&early, Err(StoreError::Unavailable(why)) if why.contains("feature level 8")),
-        "{early:?}"
-    );
-    raise_level(&client, Feature::Queue.level()).await;
     let queued = client.enqueue(mail(&text, &to), key, None).await.unwrap();
     assert!(queued.message.is_some());
     let again = client.enqueue(mail(&text, &to), key, None).await.unwrap();
     assert_eq!((again.message, again.shard), (None, queued.shard));
     assert_eq!(messages(&client).await, 1);
-    // Older programs cannot read that address.
-    let odd = ["a@mail_out.test"];
-    let early = client.enqueue(mail(&text, &odd), None, None).await;
-    assert!(
-        matches!(&early, Err(StoreError::Unavailable(why)) if why.contains("feature level 9")),
-        "{early:?}"
-    );
     // The sender has received the acknowledgement: the same bytes are another message.
     client.confirm_enqueue_acks(queued.confirmations).await.unwrap();
     let other = client.enqueue(mail(&text, &to), key, Some(wish())).await;
@@ -157,8 +144,7 @@ async fn a_message_is_queued_once_and_claimed_on_its_shard() {
             ));
         }
     }
-    raise_level(&client, Feature::IrregularAddresses.level()).await;
-    let queued = client.enqueue(mail(&text, &odd), None, None).await.unwrap();
+    let queued = client.enqueue(mail(&text, &["a@mail_out.test"]), None, None).await.unwrap();
     let summary = client.summary(queued.shard).await.unwrap();
     let destinations = summary.destinations.iter();
     let names: Vec<_> = destinations.map(|at| at.destination.as_str()).collect();
@@ -167,7 +153,7 @@ async fn a_message_is_queued_once_and_claimed_on_its_shard() {
 }
 
 #[tokio::test]
-async fn custody_reaches_the_shard_only_from_its_feature_level() {
+async fn custody_reaches_the_shard() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
     let client = forgetful_client(&node).await;
@@ -177,24 +163,19 @@ async fn custody_reaches_the_shard_only_from_its_feature_level() {
         detail: "ada".to_owned(),
         since: Timestamp(1),
     };
-    for level in [Feature::Custody.level() - 1, Feature::Custody.level()] {
-        raise_level(&client, level).await;
-        let has_custody = level == Feature::Custody.level();
-        let mut mail = mail(&message("to others"), &["a@one.test"]);
-        mail.envelope.custody.sender_trust = SenderTrust::Unverified;
-        let queued = client.enqueue(mail, None, None).await.unwrap();
-        let (shard, message) = (queued.shard, queued.message.unwrap());
-        let jobs = vec![mailrook_mailbox::DeliveryJobId { message, number: 0 }];
-        let held = client.hold_jobs(shard, jobs.clone(), hold.clone());
-        held.await.unwrap();
-        let expired = client.expire_jobs(shard, jobs, Timestamp::now()).await;
-        assert_eq!(expired.ok(), has_custody.then(Vec::new));
-        let stored = client.queued_message(shard, message).await.unwrap().unwrap();
-        assert_eq!(stored.envelope.custody != Custody::default(), has_custody);
-        assert_eq!(stored.jobs[0].state, mailrook_mailbox::DeliveryJobState::Held);
-        assert_eq!(stored.jobs[0].hold.as_ref(), has_custody.then_some(&hold));
-        assert_eq!(client.has_custody().await.unwrap(), has_custody);
-    }
+    let mut mail = mail(&message("to others"), &["a@one.test"]);
+    mail.envelope.custody.sender_trust = SenderTrust::Unverified;
+    let queued = client.enqueue(mail, None, None).await.unwrap();
+    let (shard, message) = (queued.shard, queued.message.unwrap());
+    let jobs = vec![mailrook_mailbox::DeliveryJobId { message, number: 0 }];
+    let held = client.hold_jobs(shard, jobs.clone(), hold.clone());
+    held.await.unwrap();
+    let expired = client.expire_jobs(shard, jobs, Timestamp::now()).await;
+    assert_eq!(expired.unwrap(), []);
+    let stored = client.queued_message(shard, message).await.unwrap().unwrap();
+    assert_eq!(stored.envelope.custody.sender_trust, SenderTrust::Unverified);
+    assert_eq!(stored.jobs[0].state, mailrook_mailbox::DeliveryJobState::Held);
+    assert_eq!(stored.jobs[0].hold.as_ref(), Some(&hold));
     node.shutdown().await;
 }
 
@@ -207,7 +188,6 @@ async fn a_large_message_goes_ahead_in_chunks_and_so_does_a_large_report() {
         mailrook_store_client::StoreClientOptions::default(),
     )
     .await;
-    raise_level(&client, Feature::Queue.level()).await;
     // Random bytes, so that compression does not shorten the message.
     let noise: Vec<u8> = (0..700_000u32)
         .flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes())
@@ -233,19 +213,4 @@ async fn a_large_message_goes_ahead_in_chunks_and_so_does_a_large_report() {
     assert_eq!(octets(&client, shard, &next.jobs[0]).await[0], 0x81);
     assert_eq!(messages(&client).await, 1);
     node.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn bodies_keep_the_legacy_codec_until_the_level_is_raised() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = open(dir.path()).await;
-    let client = forgetful_client(&node).await;
-    for level in [Feature::BodyParts.level() - 1, Feature::BodyParts.level()] {
-        raise_level(&client, level).await;
-        let body = message(&format!("level {level} ").repeat(50));
-        let queued = client.enqueue(mail(&body, &["a@one.test"]), None, None);
-        let shard = queued.await.unwrap().shard;
-        let chunks = client.read_body_chunks(shard, body.hash(), 0, 1).await;
-        assert_eq!(chunks.unwrap().unwrap()[0].is_legacy(), level < Feature::BodyParts.level());
-    }
 }

@@ -1,4 +1,4 @@
-//! Key ranges of the cluster-wide tables are read alike at every feature level.
+//! Key ranges and batched reads of the cluster-wide tables.
 
 use std::sync::{
     Arc,
@@ -8,11 +8,11 @@ use std::sync::{
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_mailbox::{SharedTableId, SharedTableOp};
-use mailrook_store_api::{Mailstore, SharedTables};
+use mailrook_store_api::SharedTables;
 use mailrook_store_client::StoreClientOptions;
-use mailrook_types::{Feature, ShardId};
+use mailrook_types::ShardId;
 
-use crate::client::rig::{Meddler, meddled_client, open, raise_level};
+use crate::client::rig::{Meddler, meddled_client, open};
 
 struct Unchanged;
 
@@ -23,24 +23,20 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
     let table = SharedTableId(23);
-    for level in [
-        Feature::TableRanges.level() - 1,
-        Feature::TableRanges.level(),
-        Feature::TableIndex.level(),
-    ] {
-        let client = meddled_client(&node, StoreClientOptions::default(), || Unchanged).await;
-        raise_level(&client, level).await;
+    let client = meddled_client(&node, StoreClientOptions::default(), || Unchanged).await;
+    for is_indexed in [false, true] {
         let put = |number: u8| {
             let (value, expires) = (vec![number], None);
             (table, vec![b'k', number], SharedTableOp::Put { value, expires })
         };
         client.update((0..100).map(put).collect()).await.unwrap();
-        let commands = client.index_tables().await.unwrap();
-        assert_eq!(commands > 0, level == Feature::TableIndex.level());
-        assert_eq!(client.index_tables().await.unwrap(), 0);
+        if is_indexed {
+            assert!(client.index_tables().await.unwrap() > 0);
+            assert_eq!(client.index_tables().await.unwrap(), 0);
+        }
         for limit in [0, 70, 200] {
             let found = client.scan(table, vec![b'k'], limit).await.unwrap();
-            assert_eq!(found.len(), limit.min(100) as usize, "level {level}");
+            assert_eq!(found.len(), limit.min(100) as usize, "indexed: {is_indexed}");
         }
         let (mut listed, mut unread_end) = (Vec::new(), Some(vec![b'k', 90]));
         while let Some(end) = unread_end {
@@ -50,7 +46,7 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
             unread_end = page.unread_end();
             listed.extend(page.entries.into_iter().flat_map(|(_, value)| value));
         }
-        assert_eq!(listed, Vec::from_iter((5..90).rev()), "level {level}");
+        assert_eq!(listed, Vec::from_iter((5..90).rev()), "indexed: {is_indexed}");
     }
     node.shutdown().await;
 }
@@ -72,25 +68,21 @@ impl Meddler for Counting {
 async fn get_many_keeps_the_order_and_reads_each_shard_once() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
-    let (table, batched) = (SharedTableId(23), Feature::TableBatchReads.level());
+    let table = SharedTableId(23);
     let reads = Arc::new(AtomicU32::new(0));
     // The last row's values do not fit in one answer per shard.
-    for (level, bytes) in [(batched - 1, 1), (batched, 2), (batched, 400_000)] {
+    for bytes in [2, 400_000] {
         let counting = || Counting(Arc::clone(&reads));
         let client = meddled_client(&node, StoreClientOptions::default(), counting).await;
-        if bytes <= 2 {
-            raise_level(&client, level).await;
-        }
         let values = Vec::from_iter((0..10_u8).map(|key| (key % 2 == 0).then(|| vec![key; bytes])));
         for (key, value) in (0_u8..).zip(values.clone()) {
             let op = value
                 .map_or(SharedTableOp::Delete, |value| SharedTableOp::Put { value, expires: None });
             client.update(vec![(table, vec![key], op)]).await.unwrap();
         }
-        assert_eq!(client.has_feature(Feature::TableBatchReads).await.unwrap(), level == batched);
         reads.store(0, Ordering::SeqCst);
         let found = client.get_many(table, (0..10).map(|key| vec![key]).collect()).await.unwrap();
-        assert!(found == values, "level {level}, {bytes} bytes");
+        assert!(found == values, "{bytes} bytes");
         assert!(bytes != 2 || reads.load(Ordering::SeqCst) <= 2);
     }
     node.shutdown().await;

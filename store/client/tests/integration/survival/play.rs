@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use mailrook_store_api::Mailstore;
 use mailrook_store_api::call_context::StaleReads;
-use mailrook_types::Feature;
 
 use crate::survival::{
     actions::{Action, Command},
@@ -58,17 +56,13 @@ pub async fn play(
 ) -> Result<RunResult, Failure> {
     let cluster = Cluster::new(Chance::of(seed, 2));
     let front = FrontEnd::new(Arc::clone(&cluster), Chance::of(seed, 3).percent(50)).await;
-    let is_upgraded = Chance::of(seed, 4).percent(50);
-    if is_upgraded {
-        crate::client::rig::raise_level(&front.store, Feature::NoOpChecks.level()).await;
-        assert!(front.store.has_feature(Feature::NoOpChecks).await.unwrap());
-    }
+    crate::client::rig::raise_level(&front.store, mailrook_types::feature::LEVEL_FLOOR).await;
     for number in 0..4 {
         let text = format!("Subject: {number}\r\n\r\nbody {number}\r\n");
         front.deliver(&text).await;
     }
     cluster.set_fault_profile(fault_profile);
-    let played = play_at(&front, is_upgraded, fault_profile, script).await;
+    let played = play_at(&front, fault_profile, script).await;
     cluster.set_fault_profile(FaultProfile::NoFaults);
     cluster.end();
     played
@@ -76,7 +70,6 @@ pub async fn play(
 
 async fn play_at(
     front: &FrontEnd,
-    has_stale_reads: bool,
     fault_profile: FaultProfile,
     mut script: Script,
 ) -> Result<RunResult, Failure> {
@@ -87,9 +80,7 @@ async fn play_at(
     let (mut actions, mut outcomes) = (Vec::new(), Vec::new());
     for number in 0..ACTS {
         // Whether FETCH serves a message that was just expunged would depend on the faults' delays.
-        if has_stale_reads {
-            tokio::time::sleep(StaleReads::AGE_MAX).await;
-        }
+        tokio::time::sleep(StaleReads::AGE_MAX).await;
         let action = match &mut script {
             Script::Made(generator) => generator.next(&sessions),
             Script::Given(given) => given[number].clone(),

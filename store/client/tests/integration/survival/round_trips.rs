@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_mailbox::MailboxRef;
 use mailrook_store_api::{AppendRequest, Mailstore, PreparedMessage};
-use mailrook_types::{Feature, Flags, MailboxName, Timestamp};
+use mailrook_types::{Flags, MailboxName, Timestamp, feature::LEVEL_FLOOR};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream},
     time::Instant,
@@ -212,8 +212,6 @@ async fn a_body_that_the_local_replica_lacks_comes_from_the_leader() {
 async fn a_follower_reads_details_itself_and_the_leader_decides_what_exists() {
     let texts: Vec<String> = (1..=100).map(small).collect();
     let front = distant_front(true, &texts).await;
-    crate::client::rig::raise_level(&front.store, Feature::ShortReads.level()).await;
-    assert!(front.store.has_feature(Feature::ShortReads).await.unwrap());
     let (mut imap, mut other) = (Client::imap(&front).await, Client::imap(&front).await);
     let mut subjects = async || {
         imap.command("NOOP").await;
@@ -236,23 +234,11 @@ async fn a_follower_reads_details_itself_and_the_leader_decides_what_exists() {
     front.cluster.end();
 }
 
-#[tokio::test(start_paused = true)]
-async fn store_does_not_ask_for_the_feature_level() {
-    let front = distant_front(false, &[small(0)]).await;
-    let mut imap = Client::imap(&front).await;
-    let before = front.cluster.meta_barriers();
-    imap.command("STORE 1 FLAGS (\\Seen)").await;
-    assert_eq!(front.cluster.meta_barriers(), before);
-    front.cluster.end();
-}
-
-/// Session on a node with replicas, at this feature level, with twenty messages selected.
-async fn session_at_level(level: u32) -> (FrontEnd, Client) {
+/// Session on a node with replicas, with twenty messages selected.
+async fn session() -> (FrontEnd, Client) {
     let texts: Vec<String> = (0..20).map(small).collect();
     let front = distant_front(true, &texts).await;
-    crate::client::rig::raise_level(&front.store, level).await;
-    let is_covered = front.store.has_feature(Feature::CoveredQueries).await;
-    assert_eq!(is_covered.unwrap(), level >= Feature::CoveredQueries.level());
+    crate::client::rig::raise_level(&front.store, LEVEL_FLOOR).await;
     let imap = Client::imap(&front).await;
     // An account's first use starts its email indexing, whose barriers are not the session's.
     tokio::time::sleep(ROUND_TRIP * 100).await;
@@ -271,7 +257,7 @@ async fn barriers(front: &FrontEnd, imap: &mut Client, command: &str, count: usi
 #[tokio::test(start_paused = true)]
 async fn barrier_or_commit_covers_the_commands_that_arrived_before_it() {
     for is_leader in [true, false] {
-        let (front, mut imap) = session_at_level(Feature::CoveredQueries.level()).await;
+        let (front, mut imap) = session().await;
         if is_leader {
             front.cluster.lead_shards(FRONT);
         }
@@ -294,9 +280,9 @@ async fn barrier_or_commit_covers_the_commands_that_arrived_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_shares_no_barrier_if_it_is_older_behind_or_in_another_term() {
-    for (level, term, applied_index) in [(13, 1, 1), (14, 1, 2), (14, 2, 1)] {
-        let (front, mut imap) = session_at_level(level).await;
+async fn leader_shares_no_barrier_if_it_is_behind_or_in_another_term() {
+    for (term, applied_index) in [(1, 2), (2, 1)] {
+        let (front, mut imap) = session().await;
         front.cluster.set_front_position(term, applied_index);
         assert_eq!(barriers(&front, &mut imap, "NOOP", 3).await, 3);
         front.cluster.end();

@@ -167,7 +167,7 @@ function removeTarget(address: string, target: string, isLast: boolean): Action 
       plan({
         effect:
           `${target} no longer gets mail for ${address}, and loses the permissions of that group.` +
-          (isLast ? " The alias stays only if it has a sender restriction or grants (feature level 15)." : ""),
+          (isLast ? " The alias stays only if it has a sender restriction or grants." : ""),
         command: ["alias", "remove", address, target],
         run: () => call("alias-remove", { address, targets: [target] }),
         ...(isLast && { after: () => navigate(["aliases"]) }),

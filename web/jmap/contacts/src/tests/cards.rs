@@ -1,6 +1,5 @@
 //! Creating, reading, updating and destroying cards.
 
-use mailrook_types::Feature;
 use serde_json::{Value, json};
 
 use super::rig::Rig;
@@ -223,15 +222,8 @@ async fn no_method_reaches_another_account() {
 }
 
 #[tokio::test]
-async fn an_older_cluster_has_no_cards_and_an_unreachable_one_does_not_claim_so() {
+async fn unreachable_store_is_not_an_empty_address_book() {
     let rig = Rig::new().await;
-    rig.cluster.set_level(Feature::Contacts.level() - 1);
-    let queries = rig.cluster.mail_queries();
-    assert_eq!(rig.query(json!({})).await, json!([]));
-    let set = rig.set(json!({"create": {"k": {}}})).await;
-    assert_eq!(set["type"], "forbidden");
-    assert_eq!(rig.cluster.mail_queries(), queries);
-    rig.cluster.set_level(Feature::Contacts.level());
     rig.cluster.set_reachable(false);
     assert_eq!(rig.query(json!({})).await, "serverUnavailable");
 }

@@ -13,7 +13,7 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Feature, Flags, MailboxId, MailboxName, MessageId, Rights, Timestamp, UidSet,
+    AccountId, Flags, MailboxId, MailboxName, MessageId, Rights, Timestamp, UidSet,
 };
 use serde_json::{Map, Value, json};
 
@@ -50,11 +50,11 @@ async fn is_retry(
     email: &NewEmail,
 ) -> Result<bool, StoreError> {
     match email.mailboxes.first() {
-        Some(mailbox) if store.has_feature(Feature::DeliveryLookup).await? => {
+        Some(mailbox) => {
             let call = shard_query::has_delivery(account, *mailbox, DeduplicationKey(email.key));
             store.read_account(account, call).await
         }
-        _ => Ok(false),
+        None => Ok(false),
     }
 }
 

@@ -20,7 +20,7 @@ use mailrook_store_api::{
     meta::PolicySubject,
     shard::{AccountOperationCall, MailboxRef, account_operation},
 };
-use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, Rights, SpecialUse};
+use mailrook_types::{AccountId, MailboxId, MailboxName, Rights, SpecialUse};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -300,14 +300,6 @@ impl MailboxSetter<'_> {
             Ok(shares) => shares,
             Err(error) => return Ok(Err(error)),
         };
-        // Check before the rename, so that a refused patch changes nothing.
-        if special_use != node.info.special_use {
-            let feature = SpecialUse::required_feature(special_use).max(Feature::SpecialUse);
-            let required = self.methods.store.require(feature);
-            if let Err(disabled) = required.await.map_err(store_error)? {
-                return Ok(Err(SetError::invalid_properties(["role"], disabled)));
-            }
-        }
         if name != node.info.name {
             if let Err(error) = self.mark(node.id(), name.default_use()).await {
                 return Ok(Err(error));

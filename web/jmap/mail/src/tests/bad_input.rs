@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mailrook_types::{Feature, SystemFlags};
+use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 
 use super::rig::{MESSAGE_BYTES_MAX, Rig};
@@ -128,12 +128,6 @@ async fn ids_of_other_accounts_are_unknown() {
 #[tokio::test]
 async fn a_store_that_does_not_answer_is_told_as_such() {
     let rig = Rig::new().await;
-    rig.cluster.set_level(Feature::Emails.level() - 1);
-    assert_eq!(
-        rig.try_call("Email/get", json!({"ids": []})).await,
-        Err("serverUnavailable".to_owned())
-    );
-    rig.cluster.set_level(u32::MAX);
     rig.cluster.set_reachable(false);
     for (method, arguments) in [
         ("Email/get", json!({"ids": []})),

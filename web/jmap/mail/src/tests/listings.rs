@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use base64::prelude::*;
-use mailrook_types::{Feature, SystemFlags};
+use mailrook_store_memory::DetailFormat;
+use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -13,10 +14,9 @@ use super::Rig;
 /// returns the number of body reads with a summary.
 async fn get(raw: &str, arguments: Value) -> (Value, u64) {
     let (mut emails, mut reads) = (Vec::new(), 0);
-    let newest = Feature::DetailSummaries.level();
-    for level in [newest - 1, newest] {
+    for format in [DetailFormat::WithoutSummary, DetailFormat::Current] {
         let rig = Rig::new().await;
-        rig.cluster.set_level(level);
+        rig.cluster.set_detail_format(format);
         rig.append("INBOX", raw, 0, SystemFlags::SEEN).await;
         let before = rig.cluster.body_reads();
         let mut response = rig.try_call("Email/get", arguments.clone()).await.unwrap();
@@ -90,7 +90,7 @@ async fn older_mail_is_listed_and_read_without_its_cold_attachment() {
             Content-Type: application/pdf\r\nContent-Transfer-Encoding: base64\r\n\r\n{file}--b--\r\n"
         );
         let rig = Rig::new().await;
-        rig.cluster.set_level(Feature::DetailSummaries.level() - 1);
+        rig.cluster.set_detail_format(DetailFormat::WithoutSummary);
         rig.append("INBOX", &raw, 0, SystemFlags::SEEN).await;
         rig.cluster.set_tier_outage(200..4_000, Duration::from_secs(15));
         let started = Instant::now();

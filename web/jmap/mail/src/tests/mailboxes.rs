@@ -1,6 +1,6 @@
 //! Mailboxes with their names, roles and counts, and threads.
 
-use mailrook_types::{Feature, SystemFlags};
+use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 
 use super::rig::{Rig, strings};
@@ -369,28 +369,9 @@ async fn set_makes_as_many_queries_for_fifty_mailboxes_as_for_one() {
 }
 
 #[tokio::test]
-async fn patch_with_a_role_changes_nothing_before_level_13() {
+async fn mailbox_is_created_with_the_role_scheduled() {
     let rig = Rig::new().await;
-    rig.cluster.set_level(Feature::SpecialUse.level() - 1);
-    let sent = rig.mailbox("Sent").await;
-    let update = json!({"update": {&sent: {"name": "Old", "role": null}}});
-    let response = rig.try_call("Mailbox/set", update).await.unwrap();
-    let error = &response["notUpdated"][&sent];
-    assert_eq!(error["properties"], json!(["role"]), "{response}");
-    assert_eq!(rig.mailbox("Sent").await, sent);
-}
-
-#[tokio::test]
-async fn role_scheduled_needs_level_15() {
-    let rig = Rig::new().await;
-    rig.cluster.set_level(Feature::ScheduledMailbox.level() - 1);
-    let sent = rig.mailbox("Sent").await;
     let create = json!({"s": {"name": "Later", "role": "scheduled"}});
-    let set = json!({"create": create, "update": {&sent: {"role": "scheduled"}}});
-    let response = rig.try_call("Mailbox/set", set).await.unwrap();
-    assert_eq!(response["notCreated"]["s"]["properties"], json!(["role"]));
-    assert_eq!(response["notUpdated"][&sent]["properties"], json!(["role"]));
-    rig.cluster.set_level(Feature::ScheduledMailbox.level());
     let response = rig.try_call("Mailbox/set", json!({"create": create})).await;
     assert!(response.unwrap()["created"]["s"].is_object());
 }

@@ -1,10 +1,9 @@
 //! Display names that administrators and users set.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use mailrook_directory::display_name::DisplayName;
 use mailrook_store_api::meta::PolicySubject;
-use mailrook_types::Feature;
 use serde_json::{Value, json};
 
 use super::rig::{Rig, id_of};
@@ -48,7 +47,7 @@ async fn user_sets_and_removes_the_own_name() {
 }
 
 #[tokio::test]
-async fn name_is_refused_if_invalid_foreign_synced_or_below_the_feature_level() {
+async fn name_is_refused_if_invalid_foreign_or_synced() {
     let rig = Rig::new().await;
     let own = id_of(&rig.alice).to_string();
     let bob = id_of(&rig.add("bob@a.test").await).to_string();
@@ -59,10 +58,6 @@ async fn name_is_refused_if_invalid_foreign_synced_or_below_the_feature_level() 
         assert_eq!(refusal(&own, name).await, "invalidProperties");
     }
     assert_eq!(refusal(&bob, json!("B")).await, "forbidden");
-    let level_max = &rig.directory.level_max;
-    level_max.store(Feature::DisplayNames.level() - 1, Ordering::SeqCst);
-    assert_eq!(refusal(&own, json!("A")).await, "forbidden");
-    level_max.store(Feature::DisplayNames.level(), Ordering::SeqCst);
     let alice = PolicySubject::Account(rig.alice.id);
     rig.link(alice, "Alice Berg", false).await;
     assert_eq!(refusal(&own, json!("A")).await, "forbidden");

@@ -4,7 +4,7 @@ use std::{
     ops::Deref,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
@@ -29,8 +29,6 @@ pub(super) fn id_of(record: &AccountRecord) -> Id {
 pub(super) struct CountingDirectory {
     store: MemoryCluster,
     pub(super) pages: AtomicUsize,
-    /// Highest feature level that it reports.
-    pub(super) level_max: AtomicU32,
 }
 
 impl AccountDirectory for CountingDirectory {
@@ -42,14 +40,7 @@ impl AccountDirectory for CountingDirectory {
         if matches!(query, MetaQuery::Accounts { .. }) {
             self.pages.fetch_add(1, Ordering::SeqCst);
         }
-        Box::pin(async move {
-            let mut answer = AccountDirectory::query(&self.store, query).await?;
-            if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                let level_max = self.level_max.load(Ordering::SeqCst);
-                settings.feature_level = settings.feature_level.min(level_max);
-            }
-            Ok(answer)
-        })
+        AccountDirectory::query(&self.store, query)
     }
 }
 
@@ -76,11 +67,8 @@ impl Rig {
         jmap.add_domain("b.test").await;
         let alice = jmap.add_record("alice@a.test", None).await;
         jmap.account = alice.id;
-        let directory = Arc::new(CountingDirectory {
-            store: store.clone(),
-            pages: AtomicUsize::new(0),
-            level_max: AtomicU32::new(u32::MAX),
-        });
+        let directory =
+            Arc::new(CountingDirectory { store: store.clone(), pages: AtomicUsize::new(0) });
         let is_lookup_enabled = Arc::new(AtomicBool::new(true));
         let setting = Arc::clone(&is_lookup_enabled);
         let methods =

@@ -15,19 +15,13 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, MethodError, MethodErrorType, RefusalReason,
 };
 use mailrook_jmap_mail::store_error;
-use mailrook_sieve_store::SieveError;
 use mailrook_store_api::{StoreError, shard::CommandRefusal};
-use mailrook_types::{Feature, MailboxId, Uid, UidSet};
+use mailrook_types::{MailboxId, Uid, UidSet};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use self::{evaluate::Evaluator, filing::Filer};
-use crate::{
-    FILTERS_CAPABILITY, SieveMethods,
-    blobs::read_text,
-    error::{Failure, method_error},
-    own_account,
-};
+use crate::{FILTERS_CAPABILITY, SieveMethods, blobs::read_text, error::Failure, own_account};
 
 /// Maximum emails that one call examines. Their stored details can take 300 KiB each.
 pub(crate) const PAGE_EMAILS_MAX: u32 = 100;
@@ -105,9 +99,6 @@ pub(crate) async fn apply(
     let account = own_account(context, &account_id)?;
     let services = &methods.services;
     let store = &*services.mailstore;
-    if !(store.has_feature(Feature::Sieve).await).map_err(store_error)? {
-        return Err(method_error(SieveError::NotSupportedYet));
-    }
 
     let no_mailbox = || MethodError::invalid_arguments("there is no such mailbox");
     let mailbox = context.resolve(&mailbox).and_then(|id| MailboxId::parse(id.as_str()));

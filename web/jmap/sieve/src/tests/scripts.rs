@@ -1,7 +1,6 @@
 //! `SieveScript` (RFC 9661).
 
 use mailrook_sieve_store::SieveConfig;
-use mailrook_types::Feature;
 use serde_json::{Value, json};
 
 use super::rig::Rig;
@@ -249,15 +248,9 @@ async fn shared_account_exposes_nothing() {
 }
 
 #[tokio::test]
-async fn changes_are_refused_below_the_feature_level_and_deferred_without_the_store() {
+async fn changes_are_deferred_without_the_store() {
     let rig = Rig::new().await;
     let set = json!({"create": {"new": {"blobId": rig.upload(KEEP).await}}});
     rig.cluster.set_reachable(false);
-    assert_eq!(rig.set(set.clone()).await["type"], "serverUnavailable");
-    rig.cluster.set_reachable(true);
-    rig.cluster.set_level(Feature::Sieve.level() - 1);
-    let error = rig.set(set).await["notCreated"]["new"].take();
-    assert_eq!(error["type"], "forbidden");
-    assert!(error["description"].as_str().unwrap().contains("feature level 13"));
-    assert_eq!(rig.call("SieveScript/get", json!({})).await["list"], json!([]));
+    assert_eq!(rig.set(set).await["type"], "serverUnavailable");
 }

@@ -4,7 +4,6 @@ use mailrook_directory::display_name::DisplayName;
 use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{SendAs, grant_key};
 use mailrook_store_api::meta::{PolicyKind, PolicySubject};
-use mailrook_types::Feature;
 
 use super::*;
 
@@ -70,16 +69,4 @@ async fn identity_with_a_signature_still_follows_the_display_name() {
     let identities = rig.get("Identity/get").await;
     assert_eq!(identities[0]["name"], "Uma");
     assert_eq!(identities[0]["textSignature"], "Bye");
-}
-
-#[tokio::test]
-async fn identity_is_stored_with_its_name_below_level_14() {
-    let rig = Rig::new().await;
-    set_name(&rig, "Uma Berg").await;
-    rig.cluster.set_level(Feature::DisplayNames.level() - 1);
-    let own = rig.get("Identity/get").await[0]["id"].clone();
-    let set = json!({"update": {own.as_str().unwrap(): {"textSignature": "Bye"}}});
-    rig.call("Identity/set", set).await;
-    set_name(&rig, "Uma Stone").await;
-    assert_eq!(rig.get("Identity/get").await[0]["name"], "Uma Berg");
 }

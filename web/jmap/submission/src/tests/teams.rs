@@ -4,7 +4,7 @@ use mailrook_directory::display_name::DisplayName;
 use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{SendAs, Share, grant_key};
 use mailrook_store_api::meta::{PolicyKind, PolicySubject};
-use mailrook_types::{Feature, Rights};
+use mailrook_types::Rights;
 
 use super::*;
 
@@ -68,20 +68,16 @@ async fn members_share_the_name_and_signature_of_a_team() {
 }
 
 #[tokio::test]
-async fn identity_stays_personal_for_enabled_accounts_readers_and_old_clusters() {
-    for (is_disabled, rights, level) in
-        [(false, Rights::ALL, 14), (true, Rights::READ, 14), (true, Rights::ALL, 13)]
-    {
+async fn identity_stays_personal_for_enabled_accounts_and_readers() {
+    for (is_disabled, rights) in [(false, Rights::ALL), (true, Rights::READ)] {
         let mut rig = Rig::new().await;
         let (first, team) = (rig.account, rig.add_account(TEAM, None).await);
         if is_disabled {
             disable_team_account(&rig).await;
         }
         join(&rig, team, "Info", rights).await;
-        rig.cluster.set_level(level);
         update(&rig, json!({"name": "Uma", "textSignature": "Mine"})).await;
 
-        rig.cluster.set_level(Feature::TeamIdentities.level());
         disable_team_account(&rig).await;
         join(&rig, team, "Info", Rights::ALL).await;
         assert_eq!(name_and_signature(&rig).await, ["Uma", "Mine"]);

@@ -5,7 +5,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_auth::BrowserLogin;
 use mailrook_shared_state::table_ids::PUSH;
 use mailrook_test_dns::FakeResolver;
-use mailrook_types::{Feature, SystemFlags};
+use mailrook_types::SystemFlags;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -235,9 +235,6 @@ async fn invalid_and_excessive_subscriptions_are_refused() {
     }
     assert_eq!(rig.create(json!({})).await["type"], "rateLimit");
     assert_eq!(rig.pushed().await.len(), 40);
-
-    rig.site.cluster.set_level(Feature::WebPush.level() - 1);
-    assert_eq!(rig.call("set", json!({})).await["type"], "forbidden");
 }
 
 #[tokio::test(start_paused = true)]

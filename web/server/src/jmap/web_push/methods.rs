@@ -12,7 +12,7 @@ use mailrook_jmap::{
     UtcDate,
 };
 use mailrook_store_api::StoreError;
-use mailrook_types::{AccountId, Feature, FeatureDisabled, ModSeq, Timestamp};
+use mailrook_types::{AccountId, ModSeq, Timestamp};
 use serde_json::json;
 
 use super::{
@@ -116,10 +116,6 @@ impl PushMethods {
     ) -> Result<Invocation, MethodError> {
         let mut set = SetArguments::take(&mut arguments, &context.limits)?;
         arguments.finish()?;
-        if !self.0.is_enabled().await.map_err(store_failure)? {
-            let disabled = FeatureDisabled(Feature::WebPush);
-            return Err(MethodError::new(MethodErrorType::Forbidden, disabled));
-        }
         let creations = self.parse_creations(caller, std::mem::take(&mut set.create), context);
         let call = SetCall {
             caller,

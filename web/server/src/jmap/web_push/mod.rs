@@ -40,7 +40,6 @@ use mailrook_jmap::CORE_CAPABILITY;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{Mailstore, SharedTables, StoreError};
 use mailrook_supervisor::supervise;
-use mailrook_types::Feature;
 use serde_json::{Value, json};
 use tokio::{
     sync::{OnceCell, Semaphore},
@@ -153,17 +152,10 @@ impl WebPush {
     /// Adds the cluster's public key to a session object. A user can read mail without it, so a
     /// failure only leaves it out.
     pub(super) async fn advertise(&self, session: &mut Value) {
-        if self.is_enabled().await.unwrap_or(false)
-            && let Ok(Ok(key)) = timeout(KEY_TIMEOUT, self.key()).await
-        {
+        if let Ok(Ok(key)) = timeout(KEY_TIMEOUT, self.key()).await {
             let properties = json!({"applicationServerKey": key.public_key()});
             session["capabilities"][VAPID_CAPABILITY] = properties;
         }
-    }
-
-    /// True if all nodes support subscriptions.
-    async fn is_enabled(&self) -> Result<bool, StoreError> {
-        self.mailstore.has_known_feature(Feature::WebPush).await
     }
 
     async fn key(&self) -> Result<&VapidKey, StoreError> {

@@ -3,21 +3,19 @@
 use mailrook_meta::{FeatureLevels, MetaCommand, MetaReply, NodeDescription};
 use mailrook_store_api::AccountDirectory;
 use mailrook_store_api::call_context::StaleReads;
-use mailrook_types::{Feature, Timestamp};
+use mailrook_types::{Timestamp, feature::LEVEL_FLOOR};
 use tokio::time::sleep;
 
-use super::{Client, ROUND_TRIP, append, session_at_level, small};
+use super::{Client, ROUND_TRIP, append, session, small};
 use crate::survival::{
     cluster::{Cluster, FRONT, LOG_TIME_MS},
     dice::Chance,
     front::FrontEnd,
 };
 
-const LEVEL: u32 = Feature::FollowerQueries.level();
-
 #[tokio::test(start_paused = true)]
 async fn follower_takes_one_round_trip_to_read_and_two_to_write() {
-    let (front, mut imap) = session_at_level(LEVEL).await;
+    let (front, mut imap) = session().await;
     front.enable_recent();
     // The first lookup finds the table's leader.
     imap.command("STATUS INBOX (RECENT)").await;
@@ -49,20 +47,18 @@ async fn follower_takes_one_round_trip_to_read_and_two_to_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_without_effect_takes_one_round_trip_from_its_feature_level() {
-    for (level, expected) in [(Feature::NoOpChecks.level(), 1), (LEVEL, 2)] {
-        let (front, mut imap) = session_at_level(level).await;
-        assert_eq!(imap.command("STORE 1 +FLAGS (\\Flagged)").await.1, 2);
-        let (output, round_trips) = imap.command("STORE 1 +FLAGS (\\Flagged)").await;
-        assert!(output.contains("* 1 FETCH (FLAGS (\\Flagged"), "{output}");
-        assert_eq!(round_trips, expected, "level {level}");
-        front.cluster.end();
-    }
+async fn write_without_effect_takes_one_round_trip() {
+    let (front, mut imap) = session().await;
+    assert_eq!(imap.command("STORE 1 +FLAGS (\\Flagged)").await.1, 2);
+    let (output, round_trips) = imap.command("STORE 1 +FLAGS (\\Flagged)").await;
+    assert!(output.contains("* 1 FETCH (FLAGS (\\Flagged"), "{output}");
+    assert_eq!(round_trips, 1);
+    front.cluster.end();
 }
 
 #[tokio::test(start_paused = true)]
 async fn write_takes_effect_although_a_lagging_follower_expects_none() {
-    let (front, mut imap) = session_at_level(Feature::NoOpChecks.level()).await;
+    let (front, mut imap) = session().await;
     let mut other = Client::imap(&front).await;
     front.cluster.freeze_replicas(FRONT);
     front.cluster.withhold_notifications();
@@ -78,7 +74,7 @@ async fn write_takes_effect_although_a_lagging_follower_expects_none() {
 #[tokio::test(start_paused = true)]
 async fn list_reads_mailboxes_and_shares_in_one_round_trip() {
     let front = FrontEnd::with_sharing(Cluster::new(Chance::of(1, 2))).await;
-    crate::client::rig::raise_level(&front.store, LEVEL).await;
+    crate::client::rig::raise_level(&front.store, LEVEL_FLOOR).await;
     // Only a member of the cluster gets a lease on the directory.
     let (secret_hash, expires) = ([1; 32], Timestamp(LOG_TIME_MS + 1000));
     let node = NodeDescription {
@@ -86,7 +82,7 @@ async fn list_reads_mailboxes_and_shares_in_one_round_trip() {
         name: "front".to_owned(),
         address: "front.example.test:7700".to_owned(),
         zone: String::new(),
-        levels: FeatureLevels { lowest: 1, highest: LEVEL },
+        levels: FeatureLevels { lowest: 1, highest: LEVEL_FLOOR },
     };
     for command in [
         MetaCommand::AddJoinToken { secret_hash, expires },
@@ -109,19 +105,17 @@ async fn list_reads_mailboxes_and_shares_in_one_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_checks_its_term_below_the_feature_level_or_for_another_term() {
-    for (level, term) in [(LEVEL - 1, 1), (LEVEL, 2)] {
-        let (front, mut imap) = session_at_level(level).await;
-        front.cluster.set_front_position(term, 1);
-        assert_eq!(imap.command("NOOP").await.1, 2);
-        front.cluster.end();
-    }
+async fn leader_checks_its_term_for_another_term() {
+    let (front, mut imap) = session().await;
+    front.cluster.set_front_position(2, 1);
+    assert_eq!(imap.command("NOOP").await.1, 2);
+    front.cluster.end();
 }
 
 #[tokio::test(start_paused = true)]
 async fn sync_takes_one_barrier_a_second_and_no_other_round_trip() {
     for is_leader in [false, true] {
-        let (front, mut imap) = session_at_level(LEVEL).await;
+        let (front, mut imap) = session().await;
         if is_leader {
             front.cluster.lead_shards(FRONT);
         }
@@ -152,7 +146,7 @@ async fn sync_takes_one_barrier_a_second_and_no_other_round_trip() {
 
 #[tokio::test(start_paused = true)]
 async fn retr_in_order_takes_one_barrier_a_second() {
-    let (front, _imap) = session_at_level(LEVEL).await;
+    let (front, _imap) = session().await;
     let mut pop3 = Client::pop3(&front).await;
     for number in 1..=20 {
         if number == 11 {
@@ -169,7 +163,7 @@ async fn retr_in_order_takes_one_barrier_a_second() {
 
 #[tokio::test(start_paused = true)]
 async fn predicted_retr_relies_on_an_earlier_check_for_at_most_a_second() {
-    let (front, mut imap) = session_at_level(LEVEL).await;
+    let (front, mut imap) = session().await;
     let mut pop3 = Client::pop3(&front).await;
     for number in 1..=8 {
         pop3.exchange(&format!("RETR {number}\r\n"), ".\r\n", 1).await;
@@ -185,7 +179,7 @@ async fn predicted_retr_relies_on_an_earlier_check_for_at_most_a_second() {
 
 #[tokio::test(start_paused = true)]
 async fn expunged_message_is_served_for_at_most_a_second() {
-    let (front, mut imap) = session_at_level(LEVEL).await;
+    let (front, mut imap) = session().await;
     let mut other = Client::imap(&front).await;
     imap.command("NOOP").await;
     front.cluster.freeze_replicas(FRONT);
@@ -202,7 +196,7 @@ async fn expunged_message_is_served_for_at_most_a_second() {
 
 #[tokio::test(start_paused = true)]
 async fn lagging_follower_announces_new_mail_to_a_polling_client() {
-    let (front, mut imap) = session_at_level(LEVEL).await;
+    let (front, mut imap) = session().await;
     imap.command("NOOP").await;
     front.cluster.freeze_replicas(FRONT);
     front.cluster.withhold_notifications();
@@ -223,7 +217,7 @@ async fn lagging_follower_announces_new_mail_to_a_polling_client() {
 #[tokio::test(start_paused = true)]
 async fn leaving_a_mailbox_waits_for_its_recent_mark() {
     for command in ["UNSELECT", "UNAUTHENTICATE"] {
-        let (front, mut imap) = session_at_level(LEVEL).await;
+        let (front, mut imap) = session().await;
         front.enable_recent();
         imap.command("MOVE 10 Trash").await;
         sleep(StaleReads::AGE_MAX).await;
@@ -235,7 +229,7 @@ async fn leaving_a_mailbox_waits_for_its_recent_mark() {
 
 #[tokio::test(start_paused = true)]
 async fn lagging_follower_serves_no_old_flags_and_misses_no_message() {
-    let (front, mut imap) = session_at_level(LEVEL).await;
+    let (front, mut imap) = session().await;
     let mut other = Client::imap(&front).await;
     imap.command("NOOP").await;
     front.cluster.freeze_replicas(FRONT);

@@ -2,13 +2,12 @@
 
 use mailrook_jmap::{CallContext, Id, MethodError, SetError, SetErrorType};
 use mailrook_store_api::shard::{NewMailbox, account_operation};
-use mailrook_types::{MailboxId, MailboxName, SpecialUse};
+use mailrook_types::{MailboxId, MailboxName};
 use serde_json::{Map, Value, json};
 
 use super::{MailboxSetter, Outcome, special_use};
 use crate::{
     MAIL_SHARE_CAPABILITY,
-    error::store_error,
     ids::mailbox_id,
     mailbox::{
         get::my_rights,
@@ -39,13 +38,6 @@ impl MailboxSetter<'_> {
             Ok(new) => new,
             Err(error) => return Ok(Err(error)),
         };
-        if new.special_use.is_some() {
-            let feature = SpecialUse::required_feature(new.special_use);
-            let required = self.methods.store.require(feature);
-            if let Err(disabled) = required.await.map_err(store_error)? {
-                return Ok(Err(SetError::invalid_properties(["role"], disabled)));
-            }
-        }
         let rights = self.rights(input.parent.flatten());
         let shares = match self.plan_shares(None, rights, share_patch, context).await {
             Ok(shares) => shares,
