@@ -2,7 +2,7 @@
 //!
 //! They name the hosts that get the site's passwords, so only the Unix socket may change them.
 
-use std::{collections::BTreeMap, env, time::Duration};
+use std::{collections::BTreeMap, env, sync::Arc, time::Duration};
 
 use mailrook_account_sync::{
     Outcome, Progress, RenameServices, SyncOptions, reconcile, service::has_synced_accounts,
@@ -15,7 +15,8 @@ use mailrook_admin_api::{
 use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
 use mailrook_config::{Environment, LdapConfig, SiteSettingChange, SiteSettings};
-use mailrook_ldap::LdapClient;
+use mailrook_ldap::{LdapClient, UserSource};
+use mailrook_types::Domain;
 use tokio::time::timeout;
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
@@ -184,26 +185,35 @@ impl RequestHandler {
             return Ok(Some(text.to_owned()));
         };
         let source = LdapClient::new(&ldap).map_err(AdminError::Refused)?;
-        let group_domain = ldap.group_domain.clone();
+        Ok(self.effect_of_sync(&source, ldap.group_domain.clone()).await)
+    }
+
+    /// Describes the changes that a sync from `source` would make, if any.
+    pub(crate) async fn effect_of_sync(
+        &self,
+        source: &dyn UserSource,
+        group_domain: Option<Domain>,
+    ) -> Option<String> {
         let options =
             SyncOptions { dry_run: true, force: true, group_domain, ..Default::default() };
-        let renames = RenameServices::without_migrations(self.mailstore.clone());
+        let renames = RenameServices::without_migrations(self.mailstore.clone())
+            .with_guard(Arc::new(self.address_holds()));
         let (directory, tables, progress) = (&*self.directory, &*self.tables, Progress::default());
-        let trial = reconcile(directory, tables, &renames, &source, &options, &progress);
+        let trial = reconcile(directory, tables, &renames, source, &options, &progress);
         let Ok(report) = timeout(TRIAL_SYNC_TIMEOUT, trial).await else {
-            return Ok(Some("a trial sync timed out, so accounts may be affected".to_owned()));
+            return Some("a trial sync timed out, so accounts may be affected".to_owned());
         };
         let is_complete = matches!(report.outcome, Outcome::Completed);
         let AccountSyncReport { error, counts, .. } = report.into();
         if !is_complete {
             let why = error.unwrap_or_default();
-            return Ok(Some(format!("a trial sync failed, so logins may fail too: {why}")));
+            return Some(format!("a trial sync failed, so logins may fail too: {why}"));
         }
         let count = |(kind, count): (&String, _)| format!("{}: {count}", kind.replace('_', " "));
         let counts = Vec::from_iter(counts.iter().map(count)).join(", ");
-        Ok((!counts.is_empty()).then(|| {
+        (!counts.is_empty()).then(|| {
             format!("unless it is held back as a mistake, a sync will change accounts ({counts})")
-        }))
+        })
     }
 }
 

@@ -96,6 +96,19 @@ async fn named_address_is_held_on_every_way_until_it_is_released() {
 }
 
 #[tokio::test]
+async fn trial_sync_of_new_settings_does_not_count_a_held_address() {
+    let site = site_with(&[ANN, BOB]).await;
+    redirect(&site, ANN, BOB).await;
+    site.run("account-remove", json!({"address": BOB})).await;
+    let source = MemorySource::new();
+    source.update(|snapshot| snapshot.users = vec![user("1", BOB)]);
+    assert_eq!(site.handler.effect_of_sync(&source, None).await, None);
+    site.run("lifecycle/address-release", json!({"address": BOB})).await;
+    let effect = site.handler.effect_of_sync(&source, None).await.unwrap();
+    assert!(effect.contains("will change accounts"), "{effect}");
+}
+
+#[tokio::test]
 async fn new_name_of_a_domain_does_not_take_a_named_address() {
     let site = site_with(&[ANN, BOB]).await;
     site.run("domain-add", json!({"domain": "b.test", "without_keys": true})).await;
