@@ -17,10 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until the node `name` is the primary, and needs no other node.
 pub(crate) fn wait_for_primary(context: &Context, name: &str) -> Result<(), CliError> {
-    let is_named = |node: &str| {
-        node.eq_ignore_ascii_case(name)
-            || node.split_once('.').is_some_and(|(label, _)| label.eq_ignore_ascii_case(name))
-    };
+    let is_named = |node: &str| mailrook_types::refers_to_node(name, node);
     let is_reached = |cluster: &ClusterStatus| {
         let primary = cluster.pair.as_ref().map(|pair| pair.primary.as_str());
         primary.is_some_and(|primary| is_named(primary) && leads_all(cluster, primary))

@@ -381,15 +381,15 @@ fn check_restored(now: &ClusterStatus) -> Result<(), AdminError> {
 
 /// Refuses a replication factor at which a node's even share of the mail exceeds its disk.
 fn check_disks(now: &ClusterStatus, copies: u8, mail_bytes: u64) -> Result<(), AdminError> {
-    let able = |node: &&ClusterNodeStatus| node.state == "active" && node.front.is_none();
-    let nodes = now.nodes.iter().filter(able).count() as u64;
-    for node in now.nodes.iter().filter(able) {
+    let nodes = storage_nodes(now) as u64;
+    for node in now.nodes.iter().filter(can_store) {
         let share = mail_bytes / nodes * u64::from(copies).min(nodes);
         let held = mail_bytes / now.groups.len().max(1) as u64 * node.copies as u64;
         let needed = share.saturating_sub(held);
-        // The planner fills no disk beyond 90 %.
-        let room =
-            node.disk.map(|disk| (disk.total_bytes / 10 * 9).saturating_sub(disk.used_bytes));
+        let room = node.disk.map(|disk| {
+            (disk.total_bytes / 100 * mailrook_placement::REBUILD_PERCENT)
+                .saturating_sub(disk.used_bytes)
+        });
         if let Some(free) = room.or(node.disk_free_bytes).filter(|free| *free < needed) {
             return Err(AdminError::Refused(format!(
                 "with {copies} replicas, {} would receive about {} MiB of mail but has room for {} \
@@ -406,7 +406,11 @@ fn check_disks(now: &ClusterStatus, copies: u8, mail_bytes: u64) -> Result<(), A
 
 /// Counts the nodes that take replicas.
 pub(super) fn storage_nodes(now: &ClusterStatus) -> usize {
-    now.nodes.iter().filter(|node| node.state == "active" && node.front.is_none()).count()
+    now.nodes.iter().filter(can_store).count()
+}
+
+fn can_store(node: &&ClusterNodeStatus) -> bool {
+    node.state == "active" && node.front.is_none()
 }
 
 /// Number of shards that `nodes` can hold. Unless forced, they also fit after the loss of a node.

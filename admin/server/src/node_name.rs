@@ -1,5 +1,7 @@
 //! Resolves node names given by an administrator.
 
+use mailrook_types::refers_to_node;
+
 use super::AdminError;
 
 /// Maximum number of node names in an error message; `node list` shows the rest.
@@ -19,16 +21,12 @@ pub fn find_node<T>(
     if let Some(at) = nodes.iter().position(is_whole) {
         return Ok(nodes.swap_remove(at));
     }
-    let label = |node: &T| {
-        let label = name(node).split('.').next();
-        label.is_some_and(|label| label.eq_ignore_ascii_case(given))
-    };
     let names = |nodes: &[T]| {
         let names = nodes.iter().take(NAMED_MAX).map(&name);
         names.collect::<Vec<_>>().join(", ")
     };
     let all = names(&nodes);
-    nodes.retain(label);
+    nodes.retain(|node| refers_to_node(given, name(node)));
     match nodes.pop() {
         Some(node) if nodes.is_empty() => Ok(node),
         Some(node) => {

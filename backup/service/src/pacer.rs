@@ -15,7 +15,6 @@ use std::{
 
 use mailrook_cluster::Node;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 
 /// Inverse of a snapshot's share of all cores on a busy node. No snapshot is faster than its CPU
 /// time divided by the cores, so its pauses total at most this multiple of its idle duration.
@@ -69,7 +68,7 @@ impl Pacer {
 
     /// Charges the CPU time that the current thread has used since its last charge.
     pub fn charge_thread(&self) {
-        let total = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        let total = mailrook_supervisor::thread_cpu_time();
         let used = total.saturating_sub(CHARGED.replace(total));
         mailrook_supervisor::record_cpu_time(self.job, used);
         self.budget.lock().charge(Instant::now(), used);

@@ -61,7 +61,8 @@ impl Drop for Charge {
     }
 }
 
-fn thread_cpu_time() -> Duration {
+/// CPU time that the current thread has used.
+pub fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 

@@ -22,7 +22,9 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 
-pub use cpu_time::{cpu_times, meter, meter_blocking, record_cpu_time, spawn_blocking};
+pub use cpu_time::{
+    cpu_times, meter, meter_blocking, record_cpu_time, spawn_blocking, thread_cpu_time,
+};
 pub use restart::{catch_panic, supervise, supervise_blocking};
 pub use schedule::Schedule;
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};

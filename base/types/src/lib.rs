@@ -20,6 +20,7 @@ pub mod link_errors;
 mod mailbox_name;
 mod message;
 pub mod message_memory;
+mod node_name;
 mod operation_id;
 mod percent;
 mod queue;
@@ -48,6 +49,7 @@ pub use mailbox_name::{MailboxName, MailboxNameError, SpecialUse};
 pub use message::{
     BodyPart, Envelope, HeaderAddress, MultipartBody, PartContent, PartFields, TextPart,
 };
+pub use node_name::refers_to_node;
 pub use operation_id::{OperationId, StoreClientId};
 pub use percent::{percent_decode, percent_encode};
 pub use queue::{DeliveryJobId, QueuedMessageId};

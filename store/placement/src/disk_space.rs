@@ -11,7 +11,7 @@ pub(crate) const MOVE_PERCENT: u64 = 70;
 /// Usage above which a node gives replicas away.
 pub(crate) const RELIEF_PERCENT: u64 = 80;
 /// Usage up to which missing replicas may fill a node.
-pub(crate) const REBUILD_PERCENT: u64 = 90;
+pub const REBUILD_PERCENT: u64 = 90;
 
 /// Bytes that a plan adds to each node.
 pub(crate) type BytesByNode = BTreeMap<NodeId, u64>;

@@ -54,6 +54,7 @@ pub use account_balance::{
 };
 pub use action::{PlacementAction, PlannedAction};
 pub use auto_balance::AutoBalancer;
+pub use disk_space::REBUILD_PERCENT;
 pub use leader_balance::LEADER_SETTLE_MS;
 pub use leader_preference::{LeaderPreference, fail_back_delay_ms};
 pub use loss_forecast::{

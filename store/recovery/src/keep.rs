@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_cluster::recovery_count;
+use mailrook_types::refers_to_node;
 use mailrook_types::{NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +14,7 @@ use crate::{
     Decision, GroupDecision, GroupSource, NodeDescription, PairPlan, Plan, PlanRecord,
     RESTART_WINDOW, RecoveryAgent, RecoveryChannel, RecoveryError, Request, Stage,
     coordinator::{first_commands, random_id, skips_between},
-    survey::{description, refers_to},
+    survey::description,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -68,7 +69,7 @@ fn keep_request<'a>(
     let absent =
         own.absent().and_then(|id| Some((id, own.removed.get(&id)?, own.members.get(&own.id)?)));
     let (absent, other, local) = absent.ok_or_else(|| RecoveryError::failed(NOT_SPLIT))?;
-    match (refers_to(name, &local.name), refers_to(name, other)) {
+    match (refers_to_node(name, &local.name), refers_to_node(name, other)) {
         (true, false) => Ok((Request::Keep, other.as_str())),
         (false, true) => Ok((Request::Keep.relayed(absent, String::new()), local.name.as_str())),
         _ => Err(RecoveryError::Failed(format!("--keep takes {} or {other}", local.name))),

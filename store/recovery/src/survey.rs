@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use mailrook_types::refers_to_node;
 use mailrook_types::{NodeId, Timestamp};
 
 use crate::{
@@ -76,7 +77,7 @@ impl<'a> Survey<'a> {
     pub fn check_lost(&self) -> Result<(), RecoveryError> {
         let refuse = |text| Err(RecoveryError::Failed(format!("{text}. Nothing was recovered")));
         for name in self.named {
-            let is_it = |other: &String| refers_to(name, other);
+            let is_it = |other: &String| refers_to_node(name, other);
             let members = self.members.iter().filter(|(_, member)| is_it(&member.name));
             let member = members.max_by_key(|(id, _)| self.nodes.contains_key(id));
             // A repeated command finds the node removed, or its successor running.
@@ -189,7 +190,7 @@ impl<'a> Survey<'a> {
     async fn find_lost(&mut self) -> Result<(), RecoveryError> {
         let mut lost = self.members.clone();
         lost.retain(|id, member| {
-            let is_named = self.named.iter().any(|name| refers_to(name, &member.name));
+            let is_named = self.named.iter().any(|name| refers_to_node(name, &member.name));
             let is_planned = self.prepared().is_some_and(|of| of.plan.lost.contains_key(id));
             !self.nodes.contains_key(id) && (is_named || is_planned)
         });
@@ -209,25 +210,9 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// True if `given` is a node's name, or its first label.
-pub(crate) fn refers_to(given: &str, name: &str) -> bool {
-    let label = name.split_once('.').map_or(name, |(label, _)| label);
-    given.eq_ignore_ascii_case(name) || given.eq_ignore_ascii_case(label)
-}
-
 pub(crate) fn description(reply: Reply) -> Result<NodeDescription, RecoveryError> {
     match reply? {
         Response::Description(node) => Ok(*node),
         _ => Err(RecoveryError::failed("unexpected response")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn node_is_named_in_full_or_by_its_first_label() {
-        let given = ["Mail2", "mail2.example.ORG", "mail", "mail2.example"];
-        let refers = given.map(|given| super::refers_to(given, "mail2.example.org"));
-        assert_eq!(refers, [true, true, false, false]);
     }
 }

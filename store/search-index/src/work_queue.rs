@@ -24,11 +24,23 @@ pub(crate) struct WorkQueue {
     added: Notify,
 }
 
-/// The arrays have one element for an idle node, and one for a busy node.
+/// Values that apply to an idle and to a busy node.
+#[derive(Default)]
+struct ByLoad<T> {
+    idle: T,
+    busy: T,
+}
+
+impl<T> ByLoad<T> {
+    fn get(&self, is_busy: bool) -> &T {
+        if is_busy { &self.busy } else { &self.idle }
+    }
+}
+
 #[derive(Default)]
 struct State {
-    due: BTreeMap<AccountKey, [Instant; 2]>,
-    order: [BTreeSet<(Instant, AccountKey)>; 2],
+    due: BTreeMap<AccountKey, ByLoad<Instant>>,
+    order: ByLoad<BTreeSet<(Instant, AccountKey)>>,
     /// Time since which the consumer has always found an account due.
     working_since: Option<Instant>,
 }
@@ -50,9 +62,9 @@ impl WorkQueue {
     pub(crate) fn schedule_by_load(&self, key: AccountKey, idle: Duration, busy: Duration) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         state.remove(key);
-        state.due.insert(key, [now + idle, now + busy]);
-        state.order[0].insert((now + idle, key));
-        state.order[1].insert((now + busy, key));
+        state.due.insert(key, ByLoad { idle: now + idle, busy: now + busy });
+        state.order.idle.insert((now + idle, key));
+        state.order.busy.insert((now + busy, key));
         self.added.notify_one();
     }
 
@@ -64,7 +76,7 @@ impl WorkQueue {
     ) -> AccountKey {
         loop {
             let is_busy = is_busy();
-            let taken = self.state.lock().take(preferred, usize::from(is_busy));
+            let taken = self.state.lock().take(preferred, is_busy);
             match taken {
                 Ok(key) => return key,
                 Err(Some(_)) if is_busy => sleep(POLL_INTERVAL).await,
@@ -88,11 +100,12 @@ impl WorkQueue {
 
 impl State {
     /// Takes an account, or returns the time at which one is due.
-    fn take(&mut self, first: &[AccountKey], load: usize) -> Result<AccountKey, Option<Instant>> {
+    fn take(&mut self, first: &[AccountKey], is_busy: bool) -> Result<AccountKey, Option<Instant>> {
         let now = Instant::now();
-        let preferred = first.iter().filter_map(|key| Some((self.due.get(key)?[load], *key)));
+        let preferred =
+            first.iter().filter_map(|key| Some((*self.due.get(key)?.get(is_busy), *key)));
         let preferred = preferred.min().filter(|(due, _)| *due <= now);
-        let next = preferred.or(self.order[load].first().copied());
+        let next = preferred.or(self.order.get(is_busy).first().copied());
         let is_due = next.is_some_and(|(due, _)| due <= now);
         self.working_since = is_due.then_some(self.working_since.unwrap_or(now));
         match next {
@@ -105,9 +118,9 @@ impl State {
     }
 
     fn remove(&mut self, key: AccountKey) {
-        if let Some([idle, busy]) = self.due.remove(&key) {
-            self.order[0].remove(&(idle, key));
-            self.order[1].remove(&(busy, key));
+        if let Some(ByLoad { idle, busy }) = self.due.remove(&key) {
+            self.order.idle.remove(&(idle, key));
+            self.order.busy.remove(&(busy, key));
         }
     }
 }

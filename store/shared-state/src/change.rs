@@ -70,8 +70,10 @@ impl<R> Change<R> {
         (results.map(|(decoder, reply)| Ok(decoder.decode(reply)?))).collect()
     }
 
-    /// Size of the change in a log entry, with 48 bytes for its table, lengths and expiry.
+    /// Size of the change in a log entry.
     pub fn size(&self) -> usize {
+        /// Allowance for the table, the lengths and the expiry time.
+        const OVERHEAD_BYTES: usize = 48;
         let values = match &self.request.2 {
             SharedTableOp::Put { value, .. } => value.len(),
             SharedTableOp::CompareAndPut { expected, value, .. } => {
@@ -79,7 +81,7 @@ impl<R> Change<R> {
             }
             SharedTableOp::Add { .. } | SharedTableOp::Delete => 0,
         };
-        48 + self.request.1.len() + values
+        OVERHEAD_BYTES + self.request.1.len() + values
     }
 
     /// Drops the result, so that changes of different kinds fit into one batch.
