@@ -55,18 +55,17 @@ pub struct AccountInfo {
     /// Display name. Only in lists, and in replies to `account-show` and `account-name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Aliases that reach only this account. Only in replies to `account-show`, from feature level
-    /// 14.
+    /// Aliases that reach only this account. Only in replies to `account-show`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<Address>,
     /// Aliases that reach this account and other recipients, also through other aliases. Only in
-    /// replies to `account-show`, from feature level 14.
+    /// replies to `account-show`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<Address>,
     pub id: String,
     pub shard: u32,
     pub enabled: bool,
-    /// Authority that disabled the account; the site, if that was below feature level 14.
+    /// Authority that disabled the account; the site, if none is recorded.
     /// Only in replies to `account-show`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disabled_by: Option<DisablingAuthority>,

@@ -1,6 +1,6 @@
 //! Status of a cluster, its nodes and its replicas.
 
-use mailrook_types::{Feature, NodeRole, ShardId, link_errors};
+use mailrook_types::{NodeRole, ShardId, link_errors};
 use serde::{Deserialize, Serialize};
 
 use crate::shards;
@@ -171,9 +171,7 @@ impl ClusterStatus {
     /// Returns the reason why the cluster cannot have a primary with `copies` replicas, if any.
     pub fn pair_obstacle(&self, copies: u8) -> Option<String> {
         let count = self.stores().count();
-        if let Err(error) = Feature::Standby.require(self.feature_level) {
-            Some(error.to_string())
-        } else if count != 2 {
+        if count != 2 {
             Some(format!("a primary needs exactly two storage nodes, but the cluster has {count}"))
         } else if copies == 1 {
             Some("a standby holds the second replica: add --replicas 3".to_owned())

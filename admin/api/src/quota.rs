@@ -104,11 +104,11 @@ operations! {
             account: Option<Address>,
             trash_days: Option<LimitSetting>,
             junk_days: Option<LimitSetting>,
-            /// Age limit of all other folders. Needs feature level 16.
+            /// Age limit of all other folders.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             other_days: Option<LimitSetting>,
             /// Time for which deleted mail is kept; `"none"` keeps none. For a domain or the site, it
-            /// takes effect on `apply`, or otherwise in the background. Needs feature level 16.
+            /// takes effect on `apply`, or otherwise in the background.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             keep_deleted_days: Option<LimitSetting>,
         } => {

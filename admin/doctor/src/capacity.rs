@@ -1,7 +1,6 @@
 //! Warns of disks that are filling up. Mail is not at risk yet, so nothing waits for these findings.
 
 use mailrook_admin_api::{ClusterStatus, ServerStatus, Severity};
-use mailrook_types::Feature;
 
 use super::findings_builder::FindingsBuilder;
 
@@ -32,7 +31,7 @@ pub(super) fn judge_own(notes: &mut FindingsBuilder, status: &ServerStatus) {
 /// Names the disks that no move can relieve, with the space to add, and offers automatic shards.
 pub(super) fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
     let adds_shards = cluster.auto_rebalance.as_ref().is_some_and(|auto| auto.adds_shards);
-    if !adds_shards && cluster.feature_level >= Feature::AutoShards.level() {
+    if !adds_shards {
         notes.add(
             Severity::Advice,
             "The number of shards does not follow the nodes and the mail.",

@@ -85,9 +85,9 @@ pub fn differences(nodes: &BTreeMap<&str, &SettingDigests>) -> Vec<Finding> {
             format!("The configuration of {minority} differs in {keys} from that of {majority}.");
         Finding::new(Severity::Warning, "node", &minority, found)
             .with_advice(
-                "Store one value with `mailrook config set`, or, for [acme], [backup] and below \
-                 feature level 16, edit each file and run `mailrook reload`. List an intended \
-                 difference in `cluster.may_differ` on that node.",
+                "Store one value with `mailrook config set`, or, for [acme] and [backup], edit \
+                 each file and run `mailrook reload`. List an intended difference in \
+                 `cluster.may_differ` on that node.",
             )
             .in_subsystem(Subsystem::Configuration)
     };

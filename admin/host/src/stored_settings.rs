@@ -8,7 +8,6 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls as _, StoreError,
     meta::{SETTING_BYTES_MAX, meta_query},
 };
-use mailrook_types::Feature;
 use serde::{Deserialize, Serialize};
 
 const SETTING: Setting<'static, StoredSettings> = Setting::new(StoredSettings::NAME, Codec::JSON);
@@ -26,16 +25,9 @@ impl StoredSettings {
     /// Name of the directory's setting.
     pub const NAME: &'static str = "site-settings";
 
-    /// Reads the settings, at any feature level.
+    /// Reads the settings.
     pub async fn read(directory: &dyn AccountDirectory) -> Result<StoredSettings, StoreError> {
         Ok(SETTING.get(directory).await?.unwrap_or_default())
-    }
-
-    /// Refuses a cluster that may have nodes which ignore site settings.
-    pub async fn check_level(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
-        let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
-        let enabled = Feature::SiteSettings.require(level);
-        enabled.map_err(|disabled| StoreError::Unacceptable(disabled.to_string()))
     }
 
     /// Refuses values that the directory cannot hold.
@@ -56,7 +48,6 @@ impl StoredSettings {
         expected: u64,
         values: SiteSettings,
     ) -> Result<Option<StoredSettings>, StoreError> {
-        StoredSettings::check_level(directory).await?;
         StoredSettings::check_size(&values)?;
         let row = SETTING.read(directory).await?;
         let old = row.value.unwrap_or_default();
@@ -93,13 +84,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn replacement_needs_the_level_the_revision_and_room() {
+    async fn replacement_needs_the_revision_and_room() {
         let store = MemoryCluster::new();
         let replace =
             |revision, text: &str| StoredSettings::replace(&store, revision, comment(text));
-        let older = MemoryCluster::with_directory_at(15);
-        let refused = StoredSettings::replace(&older, 0, comment("a")).await.unwrap_err();
-        assert!(refused.to_string().contains("feature level 16"), "{refused}");
         assert_eq!(replace(0, "a").await.unwrap().unwrap().revision, 1);
         assert_eq!(replace(0, "b").await.unwrap(), None);
         let large = replace(1, &"c".repeat(SETTING_BYTES_MAX)).await.unwrap_err();

@@ -16,14 +16,10 @@ use mailrook_admin_api::{
 use mailrook_auth::{account_logins, import_hash, import_password, is_scram_in_use};
 use mailrook_directory::disablement::DisabledBy;
 use mailrook_directory::domain_controls::{DomainLimits, domain_limits};
-use mailrook_store_api::{
-    DirectoryCalls,
-    meta::{
-        AccountHome, AccountRecord, Credential, DomainAliasRefusal, ExternalHome, ForeignPassword,
-        LoginTarget, MetaCommand, MetaRefusal, NewAccount, PolicySubject, meta_query,
-    },
+use mailrook_store_api::meta::{
+    AccountHome, AccountRecord, Credential, DomainAliasRefusal, ExternalHome, ForeignPassword,
+    LoginTarget, MetaCommand, MetaRefusal, NewAccount, PolicySubject,
 };
-use mailrook_types::Feature;
 
 use super::{
     operator::Operator,
@@ -52,8 +48,6 @@ impl RequestHandler {
         dry_run: bool,
     ) -> AdminResult {
         check_import_size(&accounts)?;
-        let cluster = self.directory.read(meta_query::cluster_settings()).await?;
-        Feature::ForeignPasswords.require(cluster.feature_level)?;
         // Under a limit, earlier rows get the places that are left.
         let mut concurrency = CONCURRENCY;
         let domains = BTreeSet::from_iter(accounts.iter().map(|of| of.address.domain.clone()));
@@ -217,7 +211,8 @@ impl RequestHandler {
         if (storage_bytes, messages) != (record.quota_storage_bytes, record.quota_messages) {
             let bytes = (storage_bytes != record.quota_storage_bytes).then_some(storage_bytes);
             let messages = (messages != record.quota_messages).then_some(messages);
-            let command = self.quota_command(record, bytes, messages).await?;
+            let address = record.address.clone();
+            let command = MetaCommand::ChangeQuota { address, storage_bytes: bytes, messages };
             plan.change("quota changed", command);
         }
         if Box::pin(self.plan_adoption(account, record, &mut plan)).await? {

@@ -8,7 +8,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{AccountRecord, meta_query},
 };
-use mailrook_types::{AccountId, Address, Feature};
+use mailrook_types::{AccountId, Address};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler, account_info};
 
@@ -39,7 +39,6 @@ impl RequestHandler {
     pub(crate) async fn set_display_name(&self, address: &Address, text: &str) -> AdminResult {
         let name = DisplayName::parse(text).map_err(|why| AdminError::Invalid(why.to_string()))?;
         let record = self.known_account(address).await?;
-        self.mailstore.require(Feature::DisplayNames).await??;
         let current = DisplayName::read(&*self.directory, record.id).await?;
         if current.is_some_and(|current| current.is_from_ldap) {
             return Err(AdminError::Refused(format!(
@@ -67,11 +66,6 @@ impl RequestHandler {
         let Some(name) = DisplayName::sanitize(&without_colour_codes(text)) else {
             return Ok(());
         };
-        if let Err(disabled) = self.mailstore.require(Feature::DisplayNames).await? {
-            let note = format!("the name is not imported: {disabled}");
-            outcome.notes.push(note);
-            return Ok(());
-        }
         // A dry run has not added the account.
         if let Some(record) = self.directory.account_by_address(&account.address).await? {
             match DisplayName::read(&*self.directory, record.id).await? {

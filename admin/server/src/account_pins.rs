@@ -95,7 +95,7 @@ impl RequestHandler {
 
     /// Lists the pinned accounts within one page of accounts.
     pub(super) async fn pins(&self, after: Option<Address>) -> AdminResult {
-        self.require_moves().await?;
+        self.require_cluster()?;
         let call = meta_query::accounts(None, after, PAGE);
         let page = self.directory.read(call).await?;
         let next = page.last().map(|last| last.address.clone());
@@ -111,7 +111,7 @@ impl RequestHandler {
 
     /// Removes an account's pin, and refuses if it has none.
     pub(super) async fn unpin_account(&self, address: &Address) -> AdminResult {
-        self.require_moves().await?;
+        self.require_cluster()?;
         let account = self.known_account(address).await?.id;
         let (has_moved, _) = self.last_move(account).await?;
         if !self.is_pinned(account, has_moved).await? {

@@ -103,7 +103,7 @@ impl RequestHandler {
 
     /// Reads the link of an account or an alias to its LDAP entry.
     pub(super) async fn ldap_link(&self, owner: PolicySubject) -> Result<Option<Link>, AdminError> {
-        // Nodes of an older version cannot be asked for policy records.
+        // The version is a local read, and absent on a site without links.
         let kind = PolicyKind::LDAP_LINK;
         let version = self.directory.setting(&kind.version_setting()).await?;
         if version.is_none() {

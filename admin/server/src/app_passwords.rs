@@ -44,8 +44,7 @@ impl RequestHandler {
                         false => SessionsEnded::default(),
                     };
                 mailrook_auth::remove_app_password(directory, &address, &name).await?;
-                // A client may have logged in again immediately, if the feature level is too low
-                // for the revocation log.
+                // A client may have logged in again meanwhile.
                 let late = end_sessions().await?;
                 ended.ended += late.ended;
                 ended.ids.extend(late.ids);

@@ -17,7 +17,7 @@ use mailrook_store_api::{
         MetaRefusal, NewAccount, meta_command,
     },
 };
-use mailrook_types::{Address, Domain, Feature};
+use mailrook_types::{Address, Domain};
 use murder_proxy_connector::{BackendConnector, check_backend, check_backend_login};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
@@ -102,9 +102,6 @@ impl RequestHandler {
             }
         };
         apply(&mut backend, change).map_err(AdminError::Invalid)?;
-        if backend.delivery.as_ref().is_some_and(|to| to.endpoint.socket().is_some()) {
-            self.mailstore.require(Feature::LmtpSockets).await??;
-        }
         BackendConnector::new(backend.clone()).map_err(AdminError::Invalid)?;
         let call = meta_command::put_backend(Box::new(backend), epoch_before);
         self.directory.write(call).await??;

@@ -15,7 +15,7 @@ use mailrook_store_api::{
         meta_query,
     },
 };
-use mailrook_types::{Feature, SHARDS_MAX, ShardId, Timestamp};
+use mailrook_types::{SHARDS_MAX, ShardId, Timestamp};
 use murder_proxy_sessions::ClientDrain;
 
 use super::{
@@ -133,18 +133,12 @@ impl RequestHandler {
                 let primary = pair::check_change(&now, primary.as_deref(), copies)?;
                 self.check_first_replication(&asked, &now).await?;
                 let preferred_zone = preferred_zone.map(|zone| preferred_zone_command(&now, zone));
-                if auto_shards {
-                    Feature::AutoShards.require(now.feature_level)?;
-                }
                 if auto_shards && (shards.is_some() || rate == Some(0)) {
                     let text = "automatic shards need automatic rebalancing, and take no number";
                     return Err(AdminError::Refused(text.to_owned()));
                 }
                 let needs_rate = auto_shards && now.auto_rebalance.is_none();
                 let rate = rate.or(needs_rate.then_some(AUTO_REBALANCE_BYTES_PER_SECOND));
-                if rate.is_some_and(|rate| rate > 0) {
-                    Feature::AutoRebalance.require(now.feature_level)?;
-                }
                 let commands = [
                     copies.map(MetaCommand::SetCopies),
                     heal_after_ms.map(|ms| MetaCommand::SetHealAfter { ms }),
@@ -234,6 +228,11 @@ impl RequestHandler {
         cluster.status().await.map_err(unreached)
     }
 
+    /// Fails on a standalone server.
+    pub(super) fn require_cluster(&self) -> Result<(), AdminError> {
+        self.host.cluster().map(drop).ok_or_else(alone)
+    }
+
     async fn set_draining(&self, node: &NodeRecord, draining: bool) -> AdminResult {
         let node = node.id;
         self.change(MetaCommand::SetNodeDraining { node, draining }).await
@@ -321,7 +320,6 @@ fn preferred_zone_command(now: &ClusterStatus, zone: String) -> Result<MetaComma
     if zone.is_empty() {
         return Ok(MetaCommand::PutSetting { name, value: None });
     }
-    Feature::PreferredZone.require(now.feature_level)?;
     let zones = now.zones_for_leaders();
     if !zones.contains(&zone.as_str()) {
         let choice = match zones.is_empty() {
@@ -592,8 +590,6 @@ mod tests {
             preferred_zone_command(now, zone.to_owned())
                 .map_or_else(|error| error.to_string(), |_| "ok".to_owned())
         };
-        assert!(said(&now, "east").contains("needs feature level 13"));
-        now.feature_level = Feature::PreferredZone.level();
         assert_eq!([said(&now, "east"), said(&now, "")], ["ok", "ok"]);
         for zone in ["far", "East"] {
             let refusal = said(&now, zone);

@@ -17,7 +17,7 @@ use mailrook_store_api::{
     },
     shard::AclGrantee,
 };
-use mailrook_types::{AccountId, Address, Feature, Rights, RightsUpdate};
+use mailrook_types::{AccountId, Address, Rights, RightsUpdate};
 
 use super::{
     operator::Operator,
@@ -55,9 +55,6 @@ impl RequestHandler {
         by: Operator<'_>,
         request: DelegationRequest,
     ) -> AdminResult {
-        if request.is_audited() {
-            self.mailstore.require(Feature::Delegation).await??;
-        }
         let reply = match request {
             DelegationRequest::SendAsAdd { grantee, address } => {
                 let owner = self.party(&address).await?;
@@ -100,7 +97,6 @@ impl RequestHandler {
         with: &Address,
         rights: Rights,
     ) -> Result<bool, AdminError> {
-        self.mailstore.require(Feature::Delegation).await??;
         let reply = self.share_whole(owner, with, rights).await?;
         Ok(!reply.added.is_empty())
     }
@@ -111,7 +107,6 @@ impl RequestHandler {
         owner: AccountId,
         group: &Party,
     ) -> Result<AclGrantee, AdminError> {
-        self.mailstore.require(Feature::Delegation).await??;
         Ok(record_acl_group(&*self.directory, owner, &group.address).await??)
     }
 

@@ -6,7 +6,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{MetaCommand, meta_list},
 };
-use mailrook_types::{Address, Feature, RecipientDelimiters};
+use mailrook_types::{Address, RecipientDelimiters};
 
 use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
@@ -24,7 +24,6 @@ impl RequestHandler {
         if new == old {
             return Ok(DONE);
         }
-        self.mailstore.require(Feature::RecipientDelimiters).await??;
         for (source, target) in self.alias_and_catch_all_targets().await? {
             let Some(owner) = subaddress_owner_with(directory, &target, old).await? else {
                 continue;

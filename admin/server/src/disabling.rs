@@ -10,7 +10,7 @@ use mailrook_directory::disablement::{DisabledBy, Disablement};
 use mailrook_directory::domain_controls::is_suspended;
 use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{AccountRecord, MetaCommand, MetaRefusal, PolicyChange};
-use mailrook_types::{AccountId, Address, Feature};
+use mailrook_types::{AccountId, Address};
 
 use crate::{
     operator::Operator,
@@ -56,9 +56,6 @@ impl RequestHandler {
     /// the caller is limited to some domains.
     pub(crate) async fn enable_account(&self, by: Operator<'_>, address: &Address) -> AdminResult {
         let record = self.known_account(address).await?;
-        if !self.mailstore.has_feature(Feature::Disablement).await? {
-            return self.change(set_enabled(&record, true)).await;
-        }
         let stored = Disablement::fetch(&*self.directory, record.id).await?;
         let state = stored.as_ref().map(|stored| stored.value);
         if !record.enabled && state.unwrap_or(Disablement::UNRECORDED).by > rank(by) {
@@ -92,7 +89,7 @@ impl RequestHandler {
         }
     }
 
-    /// Returns the authority that disabled an account; `None` if it is enabled, or below the level.
+    /// Returns the authority that disabled an account; `None` if it is enabled.
     pub(crate) async fn disabled_by(
         &self,
         record: &AccountRecord,
@@ -105,7 +102,7 @@ impl RequestHandler {
         }))
     }
 
-    /// Reads the state of a disabled account; `None` if it is enabled, or below the level.
+    /// Reads the state of a disabled account; `None` if it is enabled.
     pub(crate) async fn disablement(
         &self,
         record: &AccountRecord,
@@ -136,12 +133,6 @@ impl RequestHandler {
     ) -> Result<(), AdminError> {
         if self.first_remote(targets).await?.is_none() {
             return Ok(());
-        }
-        if !self.mailstore.has_feature(Feature::Disablement).await? {
-            return Err(AdminError::Refused(format!(
-                "the account is disabled, and suspending its forwarding needs feature level {}",
-                Feature::Disablement.level()
-            )));
         }
         let after = |record: &AccountRecord, stored: Option<Disablement>| {
             let stored = stored.unwrap_or(Disablement::UNRECORDED);
@@ -203,9 +194,6 @@ impl RequestHandler {
         after: &(dyn Fn(&AccountRecord, Option<Disablement>) -> Option<Disablement> + Sync),
     ) -> Result<bool, AdminError> {
         let directory = &*self.directory;
-        if !self.mailstore.has_feature(Feature::Disablement).await? {
-            return Ok(false);
-        }
         for _ in 0..ATTEMPTS_MAX {
             let stored = Disablement::fetch(directory, account).await?;
             let (before, version) = stored.map_or((None, 0), |of| (Some(of.value), of.version));

@@ -16,7 +16,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{RecipientResolution, meta_query},
 };
-use mailrook_types::{Address, Domain, Feature};
+use mailrook_types::{Address, Domain};
 
 use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler};
 
@@ -141,7 +141,6 @@ impl RequestHandler {
     /// Warns if SCRAM is offered although some users cannot log in with it.
     async fn examine_scram(&self, hostname: &Domain) -> Result<Option<Finding>, AdminError> {
         let is_broken = self.host.offers_scram()
-            && self.mailstore.has_feature(Feature::ForeignPasswords).await?
             && self.directory.read(meta_query::needs_plaintext_passwords()).await?;
         let found = "SCRAM is offered, but fails for users whose password is an imported hash, or \
                      is checked by another server.";

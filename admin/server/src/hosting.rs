@@ -21,7 +21,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{DomainAliasRefusal, DomainRecord, MetaRefusal, PolicySubject, meta_list},
 };
-use mailrook_types::{Domain, Feature, Timestamp};
+use mailrook_types::{Domain, Timestamp};
 
 use crate::{
     quota::{ShardTask, edited, run_on_shards},
@@ -44,7 +44,6 @@ impl RequestHandler {
                 HostingReply::Usage(self.domain_usage(&domain).await?)
             }
             HostingRequest::Limit { domain, accounts, storage_bytes } => {
-                self.mailstore.require(Feature::DomainLimits).await??;
                 let edit = move |old: DomainLimits| DomainLimits {
                     accounts: edited(old.accounts, accounts, true),
                     storage_bytes: edited(old.storage_bytes, storage_bytes, true),
@@ -121,7 +120,6 @@ impl RequestHandler {
                 "the reason must be one line of at most {REASON_CHARS_MAX} characters"
             )));
         }
-        self.mailstore.require(Feature::DomainSuspension).await??;
         let (directory, domain) = (&*self.directory, self.hosted_domain(domain).await?);
         let before = domain_suspension(directory, &domain).await?;
         let mut suspension =

@@ -217,7 +217,7 @@ async fn journals(
     scope: Option<PolicySubject>,
 ) -> Result<Vec<(PolicyKey, JournalInfo)>, StoreError> {
     let mut all = Vec::new();
-    // The setting is a local read, and exists at every feature level.
+    // The setting is a local read.
     let version = Journal::KIND.version_setting();
     if directory.setting(&version).await?.is_none() {
         return Ok(all);

@@ -16,7 +16,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{AccountRecord, MetaRefusal, PolicyKey, PolicyKind, PolicySubject, meta_list},
 };
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 
 use crate::{
     quota::{PAGE_ACCOUNTS, ShardTask, run_on_shards},
@@ -105,7 +105,6 @@ impl RequestHandler {
         &self,
         scope: LegalHoldScope,
     ) -> Result<(LegalHoldScope, PolicyKey), AdminError> {
-        self.mailstore.require(Feature::KeptMail).await??;
         let (scope, owner) = match scope {
             LegalHoldScope::Account(address) => {
                 let address = self.directory.canonical_address(&address).await?;

@@ -7,7 +7,7 @@ use mailrook_admin_api::{AdminRequest, AuditEntryInfo, LifecycleRequest, RESTORE
 use mailrook_limits::retention::{LegalHold, apply_retention};
 use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::AccountId;
 
 use crate::request_handler::{AdminError, RequestHandler};
 
@@ -69,9 +69,7 @@ impl RequestHandler {
 
     /// Gives a renamed account the retention of its new domain, which may have a legal hold.
     pub(crate) async fn follow_domain_retention(&self, id: AccountId) -> Result<(), AdminError> {
-        if self.mailstore.has_feature(Feature::KeptMail).await?
-            && let Err(error) = apply_retention(&*self.directory, &*self.mailstore, id).await
-        {
+        if let Err(error) = apply_retention(&*self.directory, &*self.mailstore, id).await {
             return Err(AdminError::Unavailable(format!(
                 "the account was renamed, but gets its new domain's settings for deleted mail only \
                  with the next autoexpunge sweep: {error}"

@@ -22,7 +22,7 @@ use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{DomainRecord, MetaCommand, MetaRefusal},
 };
-use mailrook_types::{Address, Domain, Feature};
+use mailrook_types::{Address, Domain};
 
 #[cfg(test)]
 pub(crate) use self::unfinished_renames::RENAMES;
@@ -57,7 +57,9 @@ impl RequestHandler {
                 LifecycleReply::DomainRename(self.advance_domain_rename(from, to).await?)
             }
             LifecycleRequest::AccountRename { from, to, keep_old_address } => {
-                return self.rename_with_alias(from, to, keep_old_address).await;
+                let command =
+                    |from, to| MetaCommand::RenameAccountWithAlias { from, to, keep_old_address };
+                return self.rename_account(from, to, command).await;
             }
             LifecycleRequest::AccountOffboard(request) => {
                 LifecycleReply::Offboarding(self.offboard(by, &request).await?)
@@ -124,29 +126,6 @@ impl RequestHandler {
         Ok(DomainAliasChange { alias, domain, changed: true, warnings })
     }
 
-    async fn rename_with_alias(&self, from: Address, to: Address, keep: bool) -> AdminResult {
-        let level = self.mailstore.has_feature(Feature::DomainAliases);
-        if level.await? {
-            let command =
-                |from, to| MetaCommand::RenameAccountWithAlias { from, to, keep_old_address: keep };
-            return self.rename_account(from, to, command).await;
-        }
-        // Until all nodes are upgraded, this takes two commands.
-        let command = |from, to| MetaCommand::RenameAccount { from, to };
-        let renamed = self.rename_account(from.clone(), to.clone(), command);
-        let renamed = renamed.await?;
-        if keep && from.to_lowercase() != to.to_lowercase() {
-            let alias = MetaCommand::AddAlias { address: from.clone(), targets: vec![to.clone()] };
-            self.change(alias).await.map_err(|error| {
-                AdminError::Unavailable(format!(
-                    "the account was renamed, but its old address may be rejected; run `mailrook \
-                     alias add {from} {to}`: {error}"
-                ))
-            })?;
-        }
-        Ok(renamed)
-    }
-
     /// Returns the address under each name of its domain: the primary domain and all its alias
     /// domains.
     pub(crate) async fn address_in_all_domains(
@@ -166,9 +145,8 @@ impl RequestHandler {
         Ok(Vec::new())
     }
 
-    /// Looks up a local domain, in a cluster that supports alias domains.
+    /// Looks up a local domain.
     async fn require_domain_record(&self, domain: &Domain) -> Result<DomainRecord, AdminError> {
-        self.mailstore.require(Feature::DomainAliases).await??;
         let record = self.directory.domain_record(domain).await?;
         record.ok_or_else(|| MetaRefusal::NoSuchDomain(domain.clone()).into())
     }

@@ -57,9 +57,6 @@ impl RequestHandler {
                  command, then run `mailrook account enable {address}`: {error}"
             ))
         };
-        // Below the feature level of the revocation log, nodes must be notified directly.
-        let late = self.end_sessions_of(address.clone(), SessionEndMessage::default());
-        lockout.sessions.unreached = late.await.map_err(interrupted)?.unreached;
         let replaced = self.replace_credentials(address, credential, &mut lockout);
         replaced.await.map_err(interrupted)?;
         if by.has_site_role

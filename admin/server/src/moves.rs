@@ -8,7 +8,7 @@ use std::{
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, AdminReply,
-    AdminRequest, ClusterStatus,
+    AdminRequest,
 };
 use mailrook_store_api::{
     DirectoryCalls,
@@ -17,7 +17,7 @@ use mailrook_store_api::{
         SETTING_MOVE_RATE, SETTING_MOVES_PAUSED, meta_command, meta_query,
     },
 };
-use mailrook_types::{AccountId, Address, Feature, ShardId};
+use mailrook_types::{AccountId, Address, ShardId};
 use tokio::time::timeout;
 
 use super::{
@@ -125,7 +125,7 @@ impl RequestHandler {
 
     /// Returns the eligible target shards with their account counts.
     async fn targets(&self, to: &AccountMoveTarget) -> Result<TargetShards, AdminError> {
-        let status = self.require_moves().await?;
+        let status = self.cluster_status().await?;
         let all = self.shards().await?;
         let counts: BTreeMap<ShardId, u64> = match to {
             AccountMoveTarget::Shard(number) => {
@@ -157,13 +157,6 @@ impl RequestHandler {
             return Err(AdminError::Refused(text));
         }
         Ok(TargetShards(counts))
-    }
-
-    /// Fails unless the cluster's feature level supports account moves.
-    pub(super) async fn require_moves(&self) -> Result<ClusterStatus, AdminError> {
-        let status = self.cluster_status().await?;
-        Feature::AccountMoves.require(status.feature_level)?;
-        Ok(status)
     }
 
     /// Returns the shards that can hold accounts, with their account counts.
@@ -241,7 +234,7 @@ impl RequestHandler {
     }
 
     pub(super) async fn moves(&self, pending: bool, after: Option<u64>) -> AdminResult {
-        self.require_moves().await?;
+        self.require_cluster()?;
         let call = meta_query::account_moves(pending, after.unwrap_or_default(), PAGE);
         let moves = self.directory.read(call).await?;
         self.moves_reply(moves).await
@@ -249,7 +242,7 @@ impl RequestHandler {
 
     /// Returns the moves with these IDs, skipping unknown IDs.
     pub(super) async fn show_moves(&self, ids: Vec<u64>) -> AdminResult {
-        self.require_moves().await?;
+        self.require_cluster()?;
         let mut left: BTreeSet<u64> = ids.into_iter().collect();
         let mut moves = Vec::with_capacity(left.len());
         // Moves requested together have consecutive IDs, so one query usually suffices.
@@ -291,8 +284,7 @@ impl RequestHandler {
     }
 
     pub(super) async fn pause_moves(&self, ids: Vec<u64>, paused: bool) -> AdminResult {
-        // Nodes of an older version would halt on this command.
-        self.require_moves().await?;
+        self.require_cluster()?;
         if ids.is_empty() {
             let name = SETTING_MOVES_PAUSED.to_owned();
             let value = paused.then(|| b"1".to_vec());
@@ -306,7 +298,7 @@ impl RequestHandler {
     }
 
     async fn cancel_moves(&self, ids: Vec<u64>) -> AdminResult {
-        self.require_moves().await?;
+        self.require_cluster()?;
         for id in ids {
             self.cancel_move(id).await?;
         }
@@ -324,7 +316,7 @@ impl RequestHandler {
             let text = "the rate must be above 0: omit it for no limit, or pause moves instead";
             return Err(AdminError::Invalid(text.to_owned()));
         }
-        self.require_moves().await?;
+        self.require_cluster()?;
         let name = SETTING_MOVE_RATE.to_owned();
         let value = bytes_per_second.map(|rate| rate.to_string().into_bytes());
         self.change(MetaCommand::PutSetting { name, value }).await

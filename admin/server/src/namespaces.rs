@@ -8,13 +8,12 @@ use mailrook_namespaces::{
 };
 use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
-use mailrook_types::{AccountId, Feature, MailboxName};
+use mailrook_types::{AccountId, MailboxName};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 
 impl RequestHandler {
     pub(super) async fn handle_namespace(&self, request: NamespaceRequest) -> AdminResult {
-        self.mailstore.require(Feature::Namespaces).await??;
         let (changed, scope) = match request {
             NamespaceRequest::Set(setting) => {
                 let layout = parse_layout(&setting).map_err(AdminError::Invalid)?;
@@ -52,9 +51,6 @@ impl RequestHandler {
     /// Warns of the scripts that may have filed into a public folder in release 0.3.0, and no longer do.
     pub(crate) async fn examine_script_names(&self) -> Result<Vec<Finding>, AdminError> {
         let mut findings = Vec::new();
-        if !self.mailstore.has_feature(Feature::Namespaces).await? {
-            return Ok(findings);
-        }
         for (owner, name) in self.sieve.unpinned_names().await? {
             let owner = match owner {
                 PolicySubject::Account(id) => match self.directory.account_by_id(id).await? {

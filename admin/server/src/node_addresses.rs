@@ -13,11 +13,9 @@ use mailrook_config::{Config, RewriteConfig, SmtpClientConfig};
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{
-        NodeState, POLICY_BYTES_MAX, PolicyKey, PolicyKind, PolicySubject, meta_list, meta_query,
-    },
+    meta::{NodeState, POLICY_BYTES_MAX, PolicyKey, PolicyKind, PolicySubject, meta_list},
 };
-use mailrook_types::{Address, AddressPattern, Domain, Feature, RewriteTarget};
+use mailrook_types::{Address, AddressPattern, Domain, RewriteTarget};
 use serde::{Deserialize, Serialize};
 
 use crate::request_handler::{AdminError, RequestHandler};
@@ -40,7 +38,7 @@ pub struct NodeAddresses {
     /// Addresses that `[[rewrite]]` rules name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rewritten: Vec<Address>,
-    /// Addresses in all settings, each after its setting's name. Published from feature level 16.
+    /// Addresses in all settings, each after its setting's name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named: Vec<(String, Address)>,
     /// `[[smtp_client]]`, which is not published.
@@ -82,7 +80,7 @@ impl NodeAddresses {
     /// Lists all addresses in lower case, each after its setting's name.
     pub(crate) fn into_named(self) -> impl Iterator<Item = (String, Address)> {
         let mut all = self.named;
-        // Below feature level 16, or in a large configuration, `named` lacks these.
+        // In a record of 0.4.0, or of a large configuration, `named` lacks these.
         let known = HashSet::<Address>::from_iter(all.iter().map(|(_, of)| of.clone()));
         let masters = self.masters.into_iter().map(|of| (BoundSetting::Masters.name(), of));
         let root = self.local_mail_to.map(|of| ("local.mail_to", of));
@@ -125,9 +123,6 @@ impl RequestHandler {
     async fn publish_site_addresses_unboxed(&self) -> Result<(), AdminError> {
         let holds = self.address_holds();
         holds.bind_entries().await?;
-        if !self.mailstore.has_known_feature(Feature::NodeAddresses).await? {
-            return Ok(());
-        }
         let (directory, mut own) = (&*self.directory, self.host.site_addresses());
         own.smtp_clients.clear();
         own.rewrites.clear();
@@ -137,9 +132,6 @@ impl RequestHandler {
             bytes += address.to_string().len();
             bytes <= POLICY_BYTES_MAX / 2
         });
-        if !own.named.is_empty() && !may_store_all_settings(directory).await? {
-            own.named.clear();
-        }
         // The logins come first, because other nodes unbind those that are not published.
         own.named.sort_by_key(|of| (of.0 != BoundSetting::SmtpLogins.name(), of.clone()));
         own.named.dedup();
@@ -177,14 +169,6 @@ impl RequestHandler {
         let own = self.host.site_addresses();
         own.with_published(&*self.directory).await
     }
-}
-
-/// True if all named addresses may be published, and SMTP logins bound.
-pub(crate) async fn may_store_all_settings(
-    directory: &dyn AccountDirectory,
-) -> Result<bool, StoreError> {
-    let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
-    Ok(level >= Feature::AddressSettings.level())
 }
 
 /// Returns a function that adds up the lengths of entries, and is true while they take at most a

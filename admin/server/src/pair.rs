@@ -3,7 +3,7 @@
 use mailrook_admin_api::ClusterStatus;
 use mailrook_recovery_state::FormerPrimary;
 use mailrook_store_api::{AccountDirectory, meta::NodeRecord};
-use mailrook_types::{Feature, NodeId};
+use mailrook_types::NodeId;
 
 use super::{node_name::find_node, request_handler::AdminError};
 
@@ -20,10 +20,7 @@ pub(super) fn check_change(
             return Err(AdminError::Refused(text.to_owned()));
         }
         None => return Ok(None),
-        Some("") => {
-            Feature::Standby.require(now.feature_level)?;
-            return Ok(Some(None));
-        }
+        Some("") => return Ok(Some(None)),
         Some(name) => name,
     };
     if let Some(obstacle) = now.pair_obstacle(copies.unwrap_or(now.copies)) {
@@ -95,8 +92,7 @@ mod tests {
     #[test]
     fn primary_needs_two_fit_storage_nodes() {
         type Change = fn(&mut ClusterStatus);
-        let refusals: [(Change, &str); 8] = [
-            (|now| now.feature_level = 15, "level 16"),
+        let refusals: [(Change, &str); 7] = [
             (|now| *now = cluster(3), "has 3"),
             (|now| now.nodes[0].state = "removed".to_owned(), "has 1"),
             (|now| now.copies = 1, "--replicas 3"),

@@ -35,7 +35,7 @@ pub(super) struct AccountLoadView {
 impl RequestHandler {
     /// Rebalances accounts across shards, or only returns the plan.
     pub(super) async fn rebalance(&self, plan_only: bool) -> AdminResult {
-        self.require_moves().await?;
+        self.require_cluster()?;
         if self.moves_pending().await? && !plan_only {
             let text = "account moves are already in progress (see `mailrook cluster move list`); rebalance \
              after they finish";

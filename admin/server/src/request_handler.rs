@@ -28,7 +28,7 @@ use mailrook_store_api::{
         NewAccount, meta_command, meta_query,
     },
 };
-use mailrook_types::{Address, Domain, Feature, NodeId, SpecialUse, Timestamp};
+use mailrook_types::{Address, Domain, NodeId, SpecialUse, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
@@ -219,7 +219,7 @@ pub struct RequestHandler {
     /// Display names of all accounts, for lists and searches.
     pub display_names: Arc<DisplayNameCache>,
     /// Serializes the read-modify-write of DKIM keys on this node. `replace_keys` detects a change
-    /// by another node; below feature level 14, it misses one within the round trip of its write.
+    /// by another node.
     pub dkim_lock: Arc<Mutex<()>>,
     /// Copies of the directory for the dry runs in progress.
     pub drafts: Arc<Drafts>,
@@ -459,10 +459,7 @@ impl RequestHandler {
                 let command = if alias_to.is_empty() {
                     MetaCommand::RemoveAccount(address)
                 } else {
-                    let targets = alias_to;
-                    let replace = MetaCommand::ReplaceAccount { address, targets };
-                    self.mailstore.require(replace.required_feature()).await??;
-                    replace
+                    MetaCommand::ReplaceAccount { address, targets: alias_to }
                 };
                 let removed = self.change(command).await?;
                 if let Some(record) = known {
@@ -502,29 +499,12 @@ impl RequestHandler {
             }
             AdminRequest::AccountQuota { address, quota_bytes, quota_messages } => {
                 let current = self.known_account(&address).await?;
-                let command = self.quota_command(&current, quota_bytes, quota_messages).await?;
-                self.change(command).await
+                let (address, storage_bytes, messages) =
+                    (current.address.clone(), quota_bytes, quota_messages);
+                self.change(MetaCommand::ChangeQuota { address, storage_bytes, messages }).await
             }
             other => Err(no_handler(&other)),
         }
-    }
-
-    /// Builds the command that changes the given limits of an account's quota.
-    pub(super) async fn quota_command(
-        &self,
-        current: &AccountRecord,
-        storage_bytes: Option<Option<u64>>,
-        messages: Option<Option<u64>>,
-    ) -> Result<MetaCommand, AdminError> {
-        let address = current.address.clone();
-        Ok(match self.mailstore.has_feature(Feature::QuotaChanges).await? {
-            true => MetaCommand::ChangeQuota { address, storage_bytes, messages },
-            false => MetaCommand::SetQuota {
-                address,
-                storage_bytes: storage_bytes.unwrap_or(current.quota_storage_bytes),
-                messages: messages.unwrap_or(current.quota_messages),
-            },
-        })
     }
 
     async fn handle_password(&self, request: AdminRequest) -> AdminResult {

@@ -29,8 +29,8 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Address, BlobHash, Feature, MailboxId, MailboxName, ModSeq, SpecialUse, Timestamp,
-    Uid, UidSet, UidValidity,
+    AccountId, Address, BlobHash, MailboxId, MailboxName, ModSeq, SpecialUse, Timestamp, Uid,
+    UidSet, UidValidity,
 };
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -188,10 +188,7 @@ impl RequestHandler {
             }
             RestoreStep::ListRemoved { after } => {
                 let call = retention_call::removed(account.id, after);
-                let bodies = match self.mailstore.has_feature(Feature::KeptMail).await? {
-                    true => self.mailstore.read_account(account.id, call).await?,
-                    false => None,
-                };
+                let bodies = self.mailstore.read_account(account.id, call).await?;
                 restored(RestoreReply::Removed(bodies.unwrap_or_default()))
             }
             RestoreStep::Begin { mailbox, special_use, uid_validity, highest_modseq } => {
@@ -209,13 +206,11 @@ impl RequestHandler {
             RestoreStep::End { mailbox, uid_next, rename_to, subscribed } => {
                 let uid_next = Uid::new(uid_next).ok_or_else(|| zero("UIDNEXT"))?;
                 let name = mailbox_name(&mailbox)?;
-                if self.mailstore.has_feature(Feature::RestoredUids).await? {
-                    let end = AccountOperation::RestoreNumbers {
-                        mailbox: MailboxRef::Name(name.clone()),
-                        numbers: RestoredNumbers::End { uid_next },
-                    };
-                    self.operate(account.id, end).await?.map_err(refused)?;
-                }
+                let end = AccountOperation::RestoreNumbers {
+                    mailbox: MailboxRef::Name(name.clone()),
+                    numbers: RestoredNumbers::End { uid_next },
+                };
+                self.operate(account.id, end).await?.map_err(refused)?;
                 let rename_to = rename_to.as_deref().map(mailbox_name).transpose()?;
                 if subscribed {
                     let name = rename_to.as_ref().unwrap_or(&name).clone();
@@ -286,7 +281,6 @@ impl RequestHandler {
         mailbox: Option<String>,
         update: AnnotationUpdate,
     ) -> AdminResult {
-        self.mailstore.require(Feature::Annotations).await??;
         let mailbox = match mailbox {
             Some(name) => {
                 let name = MailboxRef::Name(mailbox_name(&name)?);
@@ -450,18 +444,13 @@ impl RequestHandler {
     ) -> Result<bool, StoreError> {
         // With two chunks per query, a small body needs only one.
         let (mut first, count) = (0, 2);
-        let may_be_cold = self.mailstore.has_feature(Feature::ColdTier).await?;
         loop {
-            let query = match may_be_cold {
-                true => ShardQuery::CheckChunks { hash, first, count },
-                false => ShardQuery::Chunks { hash, first, count },
-            };
+            let query = ShardQuery::CheckChunks { hash, first, count };
             match self.mailstore.query(account, query).await {
                 Ok(ShardAnswer::CheckedChunks { needs_lost_pack: true, .. }) => return Ok(true),
                 Ok(ShardAnswer::CheckedChunks { count: read, .. }) if read == count => {
                     first += count
                 }
-                Ok(ShardAnswer::Chunks(chunks)) if chunks.len() == count as usize => first += count,
                 Ok(_) => return Ok(false),
                 Err(StoreError::Damaged(_)) => return Ok(true),
                 Err(error) => return Err(error),
@@ -487,10 +476,8 @@ impl RequestHandler {
                 Err(refusal) => return Err(refused(refusal)),
             }
         }
-        if self.mailstore.has_feature(Feature::RestoredUids).await? {
-            let begin = AccountOperation::RestoreNumbers { mailbox: mailbox.clone(), numbers };
-            self.operate(account, begin).await?.map_err(refused)?;
-        }
+        let begin = AccountOperation::RestoreNumbers { mailbox: mailbox.clone(), numbers };
+        self.operate(account, begin).await?.map_err(refused)?;
         let status = self.mailstore.status(account, mailbox).await?;
         let status = status.ok_or_else(|| refused(CommandRefusal::NoSuchMailbox))?;
         let found = status.uid_validity.get();
@@ -533,7 +520,6 @@ impl RequestHandler {
         let parts = spawn_blocking(move || split_for_commands(&batch.uids, &octets));
         let (target, parts) = parts.await.map_err(internal)??;
         if matches!(target, MailboxRef::Kept { .. }) {
-            self.mailstore.require(Feature::KeptMail).await??;
             crate::quota::note_kept_mail(&*self.directory).await?;
             mailbox = target;
         }

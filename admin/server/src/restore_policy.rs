@@ -6,7 +6,6 @@ use mailrook_shared_state::policies;
 use mailrook_store_api::meta::{
     PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject,
 };
-use mailrook_types::Feature;
 
 use super::request_handler::{AdminError, RequestHandler};
 
@@ -47,9 +46,7 @@ impl RequestHandler {
             Box::pin(self.enforce_legal_hold(&owner)).await?;
         }
         // A domain gets its ages before its accounts, which are created with their retention.
-        if let (PolicyKind::AUTOEXPUNGE, PolicySubject::Account(id)) = (kind, owner)
-            && self.mailstore.has_feature(Feature::KeptMail).await?
-        {
+        if let (PolicyKind::AUTOEXPUNGE, PolicySubject::Account(id)) = (kind, owner) {
             Box::pin(apply_retention(&*self.directory, &*self.mailstore, id)).await?;
         }
         Ok(PolicyState::Restored)

@@ -12,7 +12,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, MetaCommand, RecipientResolution},
     shard::{AclGrantee, MailboxRef},
 };
-use mailrook_types::{AccountId, Address, Feature, Rights};
+use mailrook_types::{AccountId, Address, Rights};
 
 use super::{
     quota::{ShardTask, run_on_shards},
@@ -65,14 +65,11 @@ impl RequestHandler {
         }
         restored_accounts::link(&*self.directory, removed, user.id).await?;
         let (mut references, next) = (Vec::new(), None);
-        if self.mailstore.has_feature(Feature::Sharing).await? {
-            let index =
-                SharingOwners::read(&*self.tables, &ShareAudience::Account(removed)).await?;
-            let owners: Vec<AccountId> = index.owners().collect();
-            for owner in owners {
-                if let Some(owner) = self.directory.account_by_id(owner).await? {
-                    references.extend(self.rebind_acls(&owner, removed, user).await?);
-                }
+        let index = SharingOwners::read(&*self.tables, &ShareAudience::Account(removed)).await?;
+        let owners: Vec<AccountId> = index.owners().collect();
+        for owner in owners {
+            if let Some(owner) = self.directory.account_by_id(owner).await? {
+                references.extend(self.rebind_acls(&owner, removed, user).await?);
             }
         }
         Ok(RestoreReply::Rebound { references, next })

@@ -10,7 +10,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, MetaCommand, PolicySubject},
     shard::{AclGrantee, MailboxRef, account_operation},
 };
-use mailrook_types::{AccountId, Address, Feature, MailboxId, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{AccountId, Address, MailboxId, MailboxName, Rights, RightsUpdate};
 
 use super::{
     delegation::Party,
@@ -34,7 +34,6 @@ impl RequestHandler {
             Rights::parse(letters).map_err(|error| AdminError::Invalid(error.to_string()))?;
         let no_mailbox = || AdminError::Refused(format!("{owner} has no mailbox {mailbox}"));
         let name = MailboxName::parse(mailbox).map_err(|_| no_mailbox())?;
-        self.mailstore.require(Feature::Sharing).await??;
         let record = self.known_account(owner).await?;
         let party = match with {
             ShareGrantee::Anyone => None,
@@ -176,7 +175,6 @@ impl RequestHandler {
         owner: &Address,
         mailbox: Option<&str>,
     ) -> Result<Vec<MailboxShare>, AdminError> {
-        self.mailstore.require(Feature::Sharing).await??;
         let record = self.known_account(owner).await?;
         let wanted = mailbox.map(MailboxName::parse).transpose().ok().flatten();
         let prefix = wanted.as_ref().map_or("", MailboxName::as_str);

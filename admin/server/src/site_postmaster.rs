@@ -23,7 +23,7 @@ impl RequestHandler {
                         | LifecycleRequest::DomainRename { .. }
                 )
         );
-        if changes_domains && self.mailstore.has_feature(Feature::SitePostmaster).await? {
+        if changes_domains {
             SiteDomain::record(&*self.directory).await?;
         }
         Ok(())
@@ -32,10 +32,6 @@ impl RequestHandler {
     /// Prepares the removal of a domain. Fails if it is the site domain and another one, perhaps a
     /// customer's, would take over.
     pub(crate) async fn release_site_domain(&self, domain: &Domain) -> Result<(), AdminError> {
-        // Below this level, no other domain can be chosen.
-        if !self.mailstore.has_feature(Feature::SitePostmaster).await? {
-            return Ok(());
-        }
         let directory = &*self.directory;
         let mut is_site_domain = false;
         for node in self.addresses_of_nodes().await? {
@@ -65,7 +61,6 @@ impl RequestHandler {
     ) -> Result<AdministratorReply, AdminError> {
         let mut changed = false;
         if let Some(domain) = domain {
-            self.mailstore.require(Feature::SitePostmaster).await??;
             changed = SiteDomain::choose(&*self.directory, &domain).await??;
         }
         let hostname = self.host.site_addresses().hostname;

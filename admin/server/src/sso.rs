@@ -4,7 +4,7 @@ use mailrook_admin_api::{AdminReply, AdminRequest, Finding, Severity, SsoBinding
 use mailrook_auth::{SubjectBinding, revoke_sessions};
 use mailrook_oauth::SUBJECT_BYTES_MAX;
 use mailrook_shared_state::policies;
-use mailrook_types::{AccountId, Address, Feature};
+use mailrook_types::{AccountId, Address};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
 
@@ -32,9 +32,6 @@ impl RequestHandler {
     /// Reports the subjects that open several accounts, as a restore or an earlier release allowed.
     pub(crate) async fn examine_subjects(&self) -> Result<Vec<Finding>, AdminError> {
         let mut findings = Vec::new();
-        if !self.mailstore.has_feature(Feature::SubjectBindings).await? {
-            return Ok(findings);
-        }
         let bound = SubjectBinding::accounts_by_subject(&*self.directory).await?;
         for (subject, accounts) in bound.into_iter().filter(|(_, accounts)| accounts.len() > 1) {
             let mut addresses = Vec::new();
@@ -97,7 +94,6 @@ impl RequestHandler {
                  {SUBJECT_BYTES_MAX} bytes"
             )));
         }
-        self.mailstore.require(Feature::SubjectBindings).await??;
         let account = self.known_account(address).await?.id;
         self.check_not_bound_elsewhere(account, &admitted).await?;
         let previous = self.sso_binding(account).await?;

@@ -6,7 +6,7 @@
 use mailrook_admin_api::RestoredSubject;
 use mailrook_admin_host::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, PolicyKind, PolicySubject};
-use mailrook_types::{Address, Feature, MailboxName};
+use mailrook_types::{Address, MailboxName};
 
 use super::{
     account_report::AccountReport,
@@ -30,10 +30,6 @@ use super::{
     shares::PastShares,
     sieve::SieveTransfer,
 };
-
-/// Advice for a cluster that knows its postmaster by the removed account's ID.
-const POSTMASTER_NOTE: &str =
-    "If it received postmaster@ without an alias, add that address with `mailrook alias add`.";
 
 /// Policies that an account gets before it can log in or forward mail, and before its scripts. They
 /// also precede its kept mail, which the sweep would otherwise end.
@@ -252,10 +248,7 @@ impl<'a> AccountRestore<'a> {
             if is_staged {
                 let note = "The restored account has a new ID.";
                 report.notes.push(note.to_owned());
-                if !self.server.reports_feature(Feature::PostmasterAliases) {
-                    report.notes.push(POSTMASTER_NOTE.to_owned());
                 }
-            }
             let mut transfer = MailTransfer {
                 restore: self,
                 state,

@@ -7,7 +7,7 @@ use mailrook_admin_api::{
     ScriptOwner, Unsupported,
 };
 use mailrook_namespaces::NamespaceLayout;
-use mailrook_types::{Address, Feature, MailboxName};
+use mailrook_types::{Address, MailboxName};
 use tokio::runtime::Builder;
 
 use super::error::{RestoreError, failed};
@@ -17,12 +17,11 @@ use super::error::{RestoreError, failed};
 pub(super) struct AdminConnection {
     client: AdminClient,
     damage: OnceLock<Option<bool>>,
-    feature_level: OnceLock<Option<u32>>,
 }
 
 impl AdminConnection {
     pub(super) fn new(client: AdminClient) -> AdminConnection {
-        AdminConnection { client, damage: OnceLock::new(), feature_level: OnceLock::new() }
+        AdminConnection { client, damage: OnceLock::new() }
     }
 
     pub(super) fn send<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
@@ -55,12 +54,6 @@ impl AdminConnection {
     /// Fetches all records of a list.
     pub(super) fn collect<T>(&self, first: AdminCall<Vec<T>>) -> Result<Vec<T>, RestoreError> {
         block_on(self.client.collect(first))
-    }
-
-    /// True if the feature was enabled in the node's status at the first call.
-    pub(super) fn reports_feature(&self, feature: Feature) -> bool {
-        let fetch = || Some(self.send(AdminRequest::status()).ok()?.upgrade?.feature_level);
-        *self.feature_level.get_or_init(fetch) >= Some(feature.level())
     }
 
     /// True if the node's status showed unrepaired damage or a lost pack at the first call.

@@ -57,7 +57,7 @@ pub struct SnapshotRecord {
     /// Description of the damaged mail that the snapshot omits; absent if it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omission: Option<String>,
-    /// Timeline and log time at which each group was read; empty below `Feature::ColdTier`.
+    /// Timeline and log time at which each group was read; empty in records of releases before 0.5.0.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub positions: BTreeMap<u32, (u64, i64)>,
 }
@@ -140,9 +140,7 @@ impl SharedRecords<'_> {
         if let Some(secrets) = self.stored_secrets().await? {
             return Ok(secrets);
         }
-        // A second write would replace the secrets with which the repository was created. The
-        // conditional write prevents it; at feature levels without one, only the lock does.
-        let _updating = self.updating.lock().await;
+        // A second write would replace the secrets with which the repository was created.
         let generated = RepositorySecrets::generate();
         let generated = generated.map_err(|error| ServiceError::Refused(error.to_string()))?;
         let keep_or_create = |stored: Option<SecretsRecord>| {
@@ -152,11 +150,8 @@ impl SharedRecords<'_> {
                 secrets: generated.clone(),
             })))
         };
-        SECRETS.update(self.directory, keep_or_create).await?;
-        // At those levels, another node may have overwritten them.
-        self.stored_secrets().await?.ok_or_else(|| {
-            ServiceError::Refused("the setting backup-secrets was not persisted".to_owned())
-        })
+        let stored = SECRETS.update(self.directory, keep_or_create).await?;
+        Ok(stored.map_or(generated, |record| record.secrets))
     }
 
     async fn stored_secrets(&self) -> Result<Option<RepositorySecrets>, ServiceError> {

@@ -11,8 +11,8 @@ use std::{
 use futures::future::join_all;
 use mailrook_backup::{BackupWriter, Claim, SkipCounts, recovery_count};
 use mailrook_recovery_state::{AbandonedHistory, mark_clone};
-use mailrook_store_api::{DirectoryCalls, Mailstore, meta::meta_list};
-use mailrook_types::{Feature, FeatureDisabled, ShardId, Timestamp};
+use mailrook_store_api::{DirectoryCalls, meta::meta_list};
+use mailrook_types::{ShardId, Timestamp};
 use tracing::warn;
 
 use crate::{
@@ -98,17 +98,8 @@ impl RollbackRecovery {
         // The clock of a VM that is reverted with its memory can be behind the abandoned history.
         let since_ms = end_ms.min(self.archived_ms.map_or(started.0, |(_, last_ms)| last_ms));
         let groups = replicas.groups().await?;
-        if has_feature(replicas, Feature::Rollbacks).await? {
-            choose_skips(guard, &groups, since_ms).await?;
-            return skip_numbers(guard, &groups).await;
-        }
-        if let Err(error) = skip_without_renewal(guard, &groups, since_ms).await {
-            warn!(%error, "cannot skip UIDs after a rollback; will retry");
-        }
-        Err(TaskError::RolledBack(format!(
-            "{}. Without that, have mail clients discard their caches, which can hide new mail",
-            FeatureDisabled(Feature::Rollbacks)
-        )))
+        choose_skips(guard, &groups, since_ms).await?;
+        skip_numbers(guard, &groups).await
     }
 
     /// Claims the repository. Returns true once the claim has stood for long enough.
@@ -128,7 +119,7 @@ impl RollbackRecovery {
         if is_lost {
             yield_repository(guard).await?;
         }
-        // An original of an earlier release does not object, but its history grows.
+        // An original that has failed to object still extends its history.
         if let Some((at, claimed_end_ms)) = self.claimed
             && stored == Some(own)
             && claimed_end_ms == end_ms
@@ -222,32 +213,6 @@ async fn choose_skips(
         record.is_skip_complete = false;
     };
     guard.update_record(choose).await
-}
-
-async fn has_feature(replicas: &Replicas, feature: Feature) -> Result<bool, ServiceError> {
-    Ok(Mailstore::has_feature(&replicas.directory, feature).await?)
-}
-
-/// Skips UIDs below [`Feature::Rollbacks`], so that no more are reused. No group is recorded as
-/// done, so UIDVALIDITY is still renewed after an upgrade.
-async fn skip_without_renewal(
-    guard: &mut RollbackGuard<'_>,
-    groups: &[BackedUpGroup],
-    since_ms: i64,
-) -> Result<(), TaskError> {
-    let replicas = guard.replicas;
-    if !has_feature(replicas, Feature::Recovery).await? {
-        return Ok(());
-    }
-    choose_skips(guard, groups, since_ms).await?;
-    let (skips, since_ms) = (guard.record.skips, i64::MAX);
-    for group in groups {
-        let own = run_step(replicas, group, RollbackStep::CountSkips).await?;
-        if group.shard != ShardId::META && own.skips < skips {
-            run_step(replicas, group, RollbackStep::Skip { skips, since_ms }).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Skips the numbers of each group that has not done so.

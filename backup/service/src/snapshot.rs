@@ -19,7 +19,7 @@ use futures::{
 use mailrook_admin_api::{BackupOutcome, BackupRun};
 use mailrook_backup::{GroupManifest, GroupSummary, SnapshotFacts};
 use mailrook_supervisor::catch_panic;
-use mailrook_types::{Feature, NodeId, ShardId, Timestamp};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -227,8 +227,7 @@ impl SnapshotMaker<'_> {
             counts.sum()
         };
         let (bytes, new_bytes) = (sum(|group| group.bytes), sum(|group| group.new_bytes));
-        let has_positions = self.replicas.directory.has_reached(Feature::ColdTier);
-        let positions = manifests.iter().map(GroupManifest::summary).filter(|_| has_positions);
+        let positions = manifests.iter().map(GroupManifest::summary);
         let positions = positions
             .map(|read| (read.group, (read.position.timeline(), read.position.time_ms)))
             .collect();

@@ -126,8 +126,6 @@ impl RunningServer {
         request: SettingsRequest,
     ) -> Result<Vec<NodeSettingsReport>, AdminError> {
         let store = self.open_store()?;
-        // Below the level, a node may not know the service.
-        StoredSettings::check_level(&store.client).await?;
         let (network, request) = (&store.network, &request);
         let others = store.other_members().into_iter().map(|(node, name)| async move {
             if network.link_state(node) == LinkState::Silent {

@@ -11,7 +11,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{RecipientResolution, SETTING_ABUSE, SETTING_POSTMASTER, meta_list, meta_query},
 };
-use mailrook_types::{AccountId, Address, Domain, Feature};
+use mailrook_types::{AccountId, Address, Domain};
 
 use super::{ScopedHandler, privileges::Privilege};
 use crate::request_handler::AdminError;
@@ -191,10 +191,8 @@ impl PathSearch<'_> {
             recipients.extend(accounts.into_iter().map(|to| (to.address, Some(to.account))));
             recipients.extend(external.into_iter().map(|to| (to.address, to.account)));
         }
-        // From this level on, only a site's first account gets the mail without an alias.
-        let mailstore = &self.scoped.handler.mailstore;
-        let goes_by_age = !mailstore.has_feature(Feature::PostmasterAliases).await?
-            || directory.read(meta_query::accounts(None, None, 1)).await?.is_empty();
+        // Only a site's first account gets the mail without an alias.
+        let goes_by_age = directory.read(meta_query::accounts(None, None, 1)).await?.is_empty();
         if address.local.as_str() == SETTING_ABUSE {
             hops.extend(Address::parse(&format!("postmaster@{}", address.domain)).ok());
         } else if goes_by_age {

@@ -16,7 +16,7 @@ use mailrook_sender::HoldRecord;
 use mailrook_shared_state::policies;
 use mailrook_smtp_server::Journal;
 use mailrook_store_api::meta::{AccountRecord, PolicySubject};
-use mailrook_types::{Address, Domain, Feature, Timestamp};
+use mailrook_types::{Address, Domain, Timestamp};
 
 use super::{ScopedHandler, permission::denial};
 use crate::request_handler::{AdminError, AdminResult};
@@ -114,7 +114,6 @@ impl ScopedHandler<'_> {
         settings: [Option<LimitSetting>; 2],
     ) -> AdminResult {
         let handler = self.handler;
-        handler.mailstore.require(Feature::DomainRoleQuotas).await??;
         let wanted = settings.map(|setting| setting.and_then(LimitSetting::to_stored));
         check_limits(wanted, self.quota_ceilings(&domain).await?)?;
         let reply = handler.set_default_quota(Some(domain), settings, false);
@@ -228,7 +227,7 @@ impl ScopedHandler<'_> {
 
     async fn is_disabled_by_site(&self, record: &AccountRecord) -> Result<bool, AdminError> {
         let handler = self.handler;
-        if record.enabled || !handler.mailstore.has_feature(Feature::Disablement).await? {
+        if record.enabled {
             return Ok(false);
         }
         let state = handler.disablement(record).await?;

@@ -1,11 +1,11 @@
 //! Passwords that an administrator had before the role, and that a lesser role may have set.
 //!
-//! Below feature level 16 the directory did not record who set a password, so these are only
-//! reported. See `lesser_passwords` for the later ones.
+//! Releases before 0.5.0 did not record who set a password, so these are only reported. See
+//! `lesser_passwords` for the later ones.
 
 use mailrook_admin_api::{Finding, Permission, RoleGrant, Severity};
 use mailrook_store_api::{AccountDirectory, StoreError, meta::AccountRecord};
-use mailrook_types::{Feature, Timestamp};
+use mailrook_types::Timestamp;
 
 use super::{Assignment, grants, tokens::Token};
 use crate::request_handler::{AdminError, RequestHandler};
@@ -50,9 +50,6 @@ impl PasswordSetters {
 impl RequestHandler {
     /// Reports each administrator with such passwords.
     pub(crate) async fn examine_administrators(&self) -> Result<Vec<Finding>, AdminError> {
-        if !self.mailstore.has_feature(Feature::Administrators).await? {
-            return Ok(Vec::new());
-        }
         let administrators = self.list_administrators().await?.administrators;
         let findings = administrators.into_iter().filter_map(|info| {
             let found = format!("{}.", info.password_warning?);

@@ -9,7 +9,7 @@ use mailrook_store_api::{
     AccountDirectory,
     meta::{AccountRecord, PolicyChange, PolicyKey, PolicyKind, PolicySubject},
 };
-use mailrook_types::{AccountId, Address, Feature};
+use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
 
 use crate::request_handler::{AdminError, RequestHandler};
@@ -29,7 +29,7 @@ impl RequestHandler {
         grant: &RoleGrant,
         addresses: Vec<Address>,
     ) -> Result<(), AdminError> {
-        if addresses.is_empty() || !self.mailstore.has_feature(Feature::PasswordSetters).await? {
+        if addresses.is_empty() {
             return Ok(());
         }
         let (directory, mut changes) = (&*self.directory, Vec::<PolicyChange>::new());
@@ -51,9 +51,7 @@ impl RequestHandler {
 
     /// Deletes the record of an account whose credentials the site role has replaced.
     pub(crate) async fn forget_password_setters(&self, id: AccountId) -> Result<(), AdminError> {
-        if self.mailstore.has_feature(Feature::PasswordSetters).await? {
-            policies::change(&*self.directory, vec![policies::delete(key(id))]).await??;
-        }
+        policies::change(&*self.directory, vec![policies::delete(key(id))]).await??;
         Ok(())
     }
 }

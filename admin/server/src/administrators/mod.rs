@@ -14,7 +14,7 @@ use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject},
 };
-use mailrook_types::{AccountId, Address, Domain, Feature};
+use mailrook_types::{AccountId, Address, Domain};
 use serde::{Deserialize, Serialize};
 
 use self::{
@@ -76,7 +76,6 @@ impl RequestHandler {
         by: Operator<'_>,
         request: AdministratorRequest,
     ) -> AdminResult {
-        self.mailstore.require(Feature::Administrators).await??;
         let reply = match request {
             AdministratorRequest::List => self.list_administrators().await,
             AdministratorRequest::Set { address, grant } => self.set_role(&address, grant).await,

@@ -13,7 +13,7 @@ use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicyKey, PolicyKind, PolicySubject},
 };
-use mailrook_types::{AccountId, Feature, Timestamp};
+use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -100,14 +100,12 @@ impl RequestHandler {
             )));
         }
         let text = format!("{ADMIN_TOKEN_PREFIX}{}", hex::encode(grants::random::<32>()?));
-        // Nodes of the previous release would ignore the owner.
-        let has_level = self.mailstore.has_feature(Feature::TokenOwners).await?;
         let created = Timestamp::now();
         let token = Token {
             digest: Token::digest_of(&text),
             created,
             expires: lifetime.map(|lifetime| created.saturating_add(lifetime)),
-            owner: creator.filter(|_| has_level),
+            owner: creator,
         };
         let key =
             PolicyKey { name: name.clone(), ..PolicyKey::of(Token::KIND, PolicySubject::Site) };

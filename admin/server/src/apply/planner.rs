@@ -20,7 +20,6 @@ use crate::AdminError;
 /// Draft of the directory, and the steps that led to it.
 pub(super) struct Planner {
     pub(super) draft: DirectoryDraft,
-    feature_level: u32,
     /// Declared domains that have no DKIM keys.
     pub(super) without_keys: HashSet<Domain>,
     /// Key that is being planned, at which a refusal is reported.
@@ -49,11 +48,9 @@ impl Planner {
         contents: DirectoryContents,
         without_keys: HashSet<Domain>,
     ) -> Result<Planner, AdminError> {
-        let feature_level = contents.feature_level;
         let draft = DirectoryDraft::new(contents);
         Ok(Planner {
             draft: draft.map_err(|error| AdminError::Internal(error.to_string()))?,
-            feature_level,
             without_keys,
             key: None,
             plans_catch_alls: false,
@@ -111,7 +108,6 @@ impl Planner {
 
     /// Applies to the draft the command that a step will cause.
     pub(super) fn execute(&mut self, command: MetaCommand) -> Result<(), Refusal> {
-        command.required_feature().require(self.feature_level)?;
         Ok(self.draft.execute(command)??)
     }
 

@@ -24,7 +24,7 @@ use mailrook_store_api::{
         SETTING_POSTMASTER, meta_list,
     },
 };
-use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use super::address_in_all_domains;
 use crate::NodeAddresses;
@@ -40,7 +40,7 @@ const EVICTED: usize = 1000;
 pub struct AddressHolds {
     /// Accounts, domains and aliases.
     pub directory: Arc<dyn AccountDirectory>,
-    /// Source of the feature level.
+    /// Mailboxes, with their subscriptions.
     pub mailstore: Arc<dyn Mailstore>,
     /// Tables with the LDAP login names.
     pub tables: Arc<dyn SharedTables>,
@@ -307,10 +307,7 @@ impl AddressHolds {
     /// Changes records. If the directory has no room for more, the oldest ones go.
     async fn store(&self, changes: Vec<PolicyChange>) -> Result<(), StoreError> {
         let directory = &*self.directory;
-        if changes.is_empty()
-            || !self.mailstore.has_feature(Feature::Policies).await?
-            || policies::change(directory, changes.clone()).await?.is_ok()
-        {
+        if changes.is_empty() || policies::change(directory, changes.clone()).await?.is_ok() {
             return Ok(());
         }
         let mut oldest =

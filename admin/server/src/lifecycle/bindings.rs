@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::{AddressHolds, forwardings::READ_TIMEOUT};
 use crate::{
     administrators::lesser_passwords::check_promotion,
-    node_addresses::{may_store_all_settings, within_budget},
+    node_addresses::within_budget,
     request_handler::{AdminError, AdminResult},
 };
 
@@ -67,8 +67,8 @@ impl AddressHolds {
         }
         match notes.is_empty() {
             true => Err(AdminError::Refused(format!(
-                "{entry} is not in login.masters: list it on every node, and restart; entries of \
-                 smtp_client.logins are bound from feature level 16"
+                "{entry} is not in login.masters or smtp_client.logins: list it on every node, and \
+                 restart"
             ))),
             false => Ok(AdminReply::Noted { done: true, note: notes.join(" ") }),
         }
@@ -116,9 +116,6 @@ impl AddressHolds {
         }
         let mut named = self.in_configuration().await?;
         named.retain(|(name, _)| name == setting.name());
-        if !named.is_empty() && !may_store_all_settings(directory).await? {
-            named.clear();
-        }
         Ok(named.into_iter().map(|(_, entry)| entry).collect())
     }
 

@@ -1,12 +1,12 @@
 //! Disabled accounts with remote forwarding about which nobody has decided: those that were
-//! disabled below the feature level that records it.
+//! disabled before release 0.3.0.
 
 use std::time::Duration;
 
 use mailrook_admin_api::{Finding, Severity};
 use mailrook_directory::disablement::Disablement;
 use mailrook_store_api::meta::{AccountRecord, RecipientResolution};
-use mailrook_types::{Address, Domain, Feature};
+use mailrook_types::{Address, Domain};
 use tokio::time::timeout;
 
 use crate::request_handler::{AdminError, PAGE, RequestHandler};
@@ -20,7 +20,7 @@ const REPORTED_MAX: usize = 50;
 const CHECK: &str = "forwarding";
 
 impl RequestHandler {
-    /// Reports the disabled accounts of a domain that forward, or did until the level rose.
+    /// Reports the disabled accounts of a domain whose forwarding an upgrade has suspended.
     pub(crate) async fn examine_disabled_forwardings(&self, domain: &Domain) -> Vec<Finding> {
         let mut findings = Vec::new();
         let search = self.find_disabled_forwardings(domain, &mut findings);
@@ -89,16 +89,11 @@ impl RequestHandler {
         let mut targets = onward.forwarding.targets;
         targets.extend(onward.redirects.into_iter().map(|(_, target)| target));
         let user = &record.address;
-        let is_suspended = self.mailstore.has_feature(Feature::Disablement).await?;
         Ok(self.first_remote(&targets).await?.map(|target| {
-            let found = match is_suspended {
-                true => format!("{user} is disabled, so it no longer forwards to {target}."),
-                false => format!("{user} is disabled, but still forwards its mail to {target}."),
-            };
+            let found = format!("{user} is disabled, so it no longer forwards to {target}.");
             let advice = format!(
-                "After any pending `mailrook cluster upgrade`, confirm the suspension with \
-                 `mailrook account disable {user}`, or end it by setting the forwarding or \
-                 activating the script again."
+                "Confirm the suspension with `mailrook account disable {user}`, or end it by \
+                 setting the forwarding or activating the script again."
             );
             Finding::new(Severity::Warning, CHECK, &user.domain, found).with_advice(advice)
         }))

@@ -3,7 +3,7 @@
 use mailrook_directory::former_addresses::FormerAddress;
 use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{StoreError, meta::PolicyChange};
-use mailrook_types::{Address, Feature};
+use mailrook_types::Address;
 
 use super::AddressHolds;
 
@@ -32,7 +32,6 @@ impl AddressHolds {
         }
         for batch in [stale, changes] {
             if !batch.is_empty()
-                && self.mailstore.has_feature(Feature::Policies).await?
                 && let Err(refusal) = policies::change(&*self.directory, batch).await?
             {
                 tracing::warn!(%refusal, "cannot record the former address of an account");

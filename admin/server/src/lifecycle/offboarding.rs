@@ -16,7 +16,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, MetaCommand, PolicyKey, PolicyKind, PolicySelection, PolicySubject},
     shard::AclGrantee,
 };
-use mailrook_types::{Address, Feature, Rights};
+use mailrook_types::{Address, Rights};
 
 use super::references::is_acl_group;
 use crate::{
@@ -103,14 +103,11 @@ impl Offboarder<'_> {
         let passes_mail_on = !request.forward_to.is_empty()
             || request.auto_reply.is_some()
             || request.hand_over_to.is_some();
-        if passes_mail_on {
-            if let Some(home) = record.home.external() {
-                return Err(AdminError::Refused(format!(
-                    "the mail of {} is at back end {}: set up forwarding, auto-reply and access there",
-                    record.address, home.backend
-                )));
-            }
-            self.handler.mailstore.require(Feature::Offboarding).await??;
+        if passes_mail_on && let Some(home) = record.home.external() {
+            return Err(AdminError::Refused(format!(
+                "the mail of {} is at back end {}: set up forwarding, auto-reply and access there",
+                record.address, home.backend
+            )));
         }
         if (request.auto_reply.as_ref()).is_some_and(|text| text.trim().is_empty()) {
             return Err(AdminError::Invalid("the auto-reply is empty".to_owned()));

@@ -12,7 +12,7 @@ use mailrook_store_api::{
     meta::{PolicyKey, PolicyKind, PolicySelection, PolicySubject},
     shard::QueuedRecipient,
 };
-use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use super::forwardings::Forwardings;
 use crate::{
@@ -32,7 +32,6 @@ impl RequestHandler {
         addresses: &[Address],
         with_forwardings: bool,
     ) -> Result<Dependents, AdminError> {
-        let keeps_aliases = self.mailstore.has_feature(Feature::EmptyAliases).await?;
         let (mut attached, mut kept, mut has_account) = (Vec::new(), Vec::new(), false);
         for address in addresses {
             let subject = self.party(address).await?.subject;
@@ -40,7 +39,7 @@ impl RequestHandler {
             has_account |= !is_alias;
             let settings = self.attached_settings(subject).await?;
             // An alias that is listed after an account only loses its last target.
-            match keeps_aliases && is_alias && has_account {
+            match is_alias && has_account {
                 true => kept.extend(settings),
                 false => attached.extend(settings),
             }

@@ -7,7 +7,7 @@ use mailrook_store_api::{
     meta::AccountRecord,
     shard::{KeptKind, KeptMessage, limits::KEPT_MESSAGES_MAX, retention_call},
 };
-use mailrook_types::{Feature, Timestamp, Uid, UidSet};
+use mailrook_types::{Timestamp, Uid, UidSet};
 
 use crate::request_handler::RequestHandler;
 
@@ -20,9 +20,6 @@ impl RequestHandler {
         record: &AccountRecord,
         uids: UidSet,
     ) -> Result<Option<(Vec<KeptMessage>, Uid)>, StoreError> {
-        if !self.mailstore.has_feature(Feature::KeptMail).await? {
-            return Ok(None);
-        }
         let call = retention_call::messages(record.id, uids, KEPT_MESSAGES_MAX as u32);
         let mut page = self.mailstore.read_account(record.id, call).await?.unwrap_or_default();
         let Some(last) = page.last().map(|message| message.uid) else {

@@ -17,7 +17,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, MetaRefusal, meta_list, meta_query},
     shard::{KEPT_MAILBOX_ID, MailboxRef},
 };
-use mailrook_types::{AccountId, Address, Domain, Feature, MailboxId, Uid, UidSet};
+use mailrook_types::{AccountId, Address, Domain, MailboxId, Uid, UidSet};
 
 use self::{criteria::Criteria, scan::Scan};
 use super::{
@@ -154,7 +154,7 @@ impl RequestHandler {
             return Err(changed("account"));
         }
         let (store, mailbox) = (&*self.mailstore, location.mailbox_id);
-        if mailbox == MailboxLocation::KEPT_ID && store.has_feature(Feature::KeptMail).await? {
+        if mailbox == MailboxLocation::KEPT_ID {
             return Ok((record, KEPT_MAILBOX_ID));
         }
         let status = store.status(record.id, MailboxRef::Id(mailbox)).await?;

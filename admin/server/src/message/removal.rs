@@ -14,7 +14,7 @@ use mailrook_store_api::{
         retention_call,
     },
 };
-use mailrook_types::{AccountId, Address, BlobHash, Feature, MailboxId, Uid, UidSet};
+use mailrook_types::{AccountId, Address, BlobHash, MailboxId, Uid, UidSet};
 
 use crate::request_handler::{AdminError, RequestHandler};
 
@@ -31,13 +31,11 @@ impl RequestHandler {
         if mailbox == KEPT_MAILBOX_ID {
             return self.remove_kept(has_site_role, &record, uids).await;
         }
-        if self.mailstore.has_feature(Feature::KeptMail).await? {
-            let (mut rest, mut bodies) = (uids.clone(), Vec::new());
-            while let Some(page) = self.next_bodies(record.id, mailbox, &mut rest).await? {
-                bodies.extend(page.into_iter().map(|(_, body)| body));
-            }
-            self.write_removal(record.id, retention_call::mark_removed(bodies)).await?;
+        let (mut rest, mut bodies) = (uids.clone(), Vec::new());
+        while let Some(page) = self.next_bodies(record.id, mailbox, &mut rest).await? {
+            bodies.extend(page.into_iter().map(|(_, body)| body));
         }
+        self.write_removal(record.id, retention_call::mark_removed(bodies)).await?;
         Ok(self.write_removal(record.id, account_operation::remove(mailbox, uids)).await?.uids)
     }
 
@@ -49,7 +47,6 @@ impl RequestHandler {
     ) -> Result<u64, AdminError> {
         check_count(bodies.len() as u64)?;
         let bodies: Vec<BlobHash> = bodies.iter().map(parse_body).collect::<Result<_, _>>()?;
-        self.mailstore.require(Feature::KeptMail).await??;
         let record = self.known_account(address).await?;
         let wanted: HashSet<BlobHash> = bodies.iter().copied().collect();
         let marked = self.write_removal(record.id, retention_call::mark_removed(bodies)).await?;

@@ -19,10 +19,10 @@ use mailrook_store_api::{
     },
 };
 use mailrook_trace::{EventClass, StepCause, TraceEvent, TraceStep};
-use mailrook_types::{Address, Domain, Feature, FeatureDisabled, ShardId};
+use mailrook_types::{Address, Domain, ShardId};
 
 use super::{
-    NamedJob, accounts::hold_domain, audit_details::audit_details, overview::with_timeout,
+    NamedJob, accounts::hold_domain, audit_details::audit_details,
     quarantined_reports::QuarantineId, redirect::RedirectTarget,
 };
 use crate::{
@@ -57,8 +57,6 @@ struct Change<'a> {
     recipient: Option<&'a QueueAddressFilter>,
     /// New recipients, for a redirect.
     targets: &'a [RedirectTarget],
-    /// True if the cluster has [`Feature::JobEdits`].
-    can_edit: bool,
     /// True if a new hold is to outlast an ongoing hold on the job's account.
     is_individual: bool,
 }
@@ -97,9 +95,8 @@ impl RequestHandler {
             recipient: recipient.as_ref(),
             targets: &targets,
             is_individual: individual,
-            can_edit: self.can_edit_jobs().await,
         };
-        if to.is_some() || (recipient.is_some() && !change.can_edit) {
+        if to.is_some() {
             self.check_selection(change, jobs).await?;
         }
         if action == QueueAction::Retry && !jobs.is_empty() {
@@ -141,18 +138,11 @@ impl RequestHandler {
             recipient: None,
             targets: &[],
             is_individual: false,
-            can_edit: self.can_edit_jobs().await,
         };
         self.change_all(change, jobs).await
     }
 
-    /// True if the cluster is known to have [`Feature::JobEdits`]. The queue must be manageable
-    /// without the directory.
-    pub(super) async fn can_edit_jobs(&self) -> bool {
-        with_timeout(self.mailstore.has_feature(Feature::JobEdits)).await == Ok(true)
-    }
-
-    /// Refuses a request that would reach recipients whom the caller does not mean.
+    /// Refuses a redirect that would reach recipients whom the caller does not mean.
     async fn check_selection(
         &self,
         change: Change<'_>,
@@ -165,16 +155,9 @@ impl RequestHandler {
             if !is_selected || (!scope.is_site() && scope.owner_of(&job).is_none()) {
                 continue;
             }
-            if job.is_partial && !change.can_edit {
-                return Err(AdminError::Refused(format!(
-                    "{} has other recipients too, and {}; to change them all, select the job by its ID",
-                    job.name,
-                    FeatureDisabled(Feature::JobEdits)
-                )));
-            }
             addresses.extend(job.info.recipients.iter().map(|to| to.address.to_lowercase()));
         }
-        if change.action == QueueAction::Redirect && addresses.len() > 1 {
+        if addresses.len() > 1 {
             return Err(AdminError::Refused(format!(
                 "the mail has {} recipients: name the one to replace, with --recipient ADDRESS",
                 addresses.len()
@@ -245,8 +228,6 @@ impl RequestHandler {
         mut jobs: Vec<NamedJob>,
         tally: &mut ChangeTally,
     ) -> Result<(), StoreError> {
-        // Without owners on record, a domain could not even delete the mail that it holds itself.
-        let knows_owners = self.queue.has_custody().await?;
         let (mut individual, mut owners) = (BTreeSet::new(), BTreeMap::new());
         if change.action == QueueAction::Hold && change.is_individual {
             // A domain may own a job only through the hold that is about to be replaced.
@@ -265,7 +246,7 @@ impl RequestHandler {
         for job in jobs {
             let submitted_in = change.submitted_in.or(owners.get(&job.info.id));
             let of_job = Change { submitted_in, ..change };
-            if let Some(owner) = of_job.admit(&job, knows_owners, &mut tally.denied) {
+            if let Some(owner) = of_job.admit(&job, &mut tally.denied) {
                 let rule = change.kept_rule(&job);
                 let key = (owner, rule, individual.contains(&job.info.id));
                 by_hold.entry(key).or_default().push(job);
@@ -304,8 +285,8 @@ impl RequestHandler {
     ) -> Result<GiveUpResult, StoreError> {
         let splits = jobs.iter().any(|job| job.is_partial);
         let edit = match change.action {
-            QueueAction::Hold if splits || change.can_edit => JobEdit::Hold(hold.clone()),
-            QueueAction::Release if splits || change.can_edit => JobEdit::Release,
+            QueueAction::Hold => JobEdit::Hold(hold.clone()),
+            QueueAction::Release => JobEdit::Release,
             QueueAction::Retry if splits => JobEdit::Retry,
             QueueAction::Delete if splits => JobEdit::Delete,
             QueueAction::Bounce if splits => JobEdit::Isolate(hold.clone()),
@@ -337,7 +318,7 @@ impl RequestHandler {
         hold: &JobHold,
     ) -> Result<GiveUpResult, StoreError> {
         let counts = self.apply(change.action, shard, jobs, hold).await?;
-        jobs.retain(|job| counts.removed > 0 && change.affects(job, hold));
+        jobs.retain(|job| counts.removed > 0 && change.affects(job));
         Ok(counts)
     }
 
@@ -353,11 +334,11 @@ impl RequestHandler {
         let queue = &self.queue;
         let ids = Vec::from_iter(jobs.iter().map(|job| job.name.id));
         let changed = match action {
-            QueueAction::Hold => queue.hold_jobs(shard, ids, hold.clone()),
-            QueueAction::Release => queue.change_jobs(shard, ids, DeliveryJobAction::Unhold),
             QueueAction::Retry => queue.change_jobs(shard, ids, DeliveryJobAction::Retry),
             QueueAction::Delete => queue.change_jobs(shard, ids, DeliveryJobAction::Delete),
-            QueueAction::Redirect => unreachable!("a redirect is always an edit"),
+            QueueAction::Hold | QueueAction::Release | QueueAction::Redirect => {
+                unreachable!("{action:?} is always an edit")
+            }
             QueueAction::Bounce => {
                 // A job that is in flight stays held, so its hold needs an owner.
                 let unheld = jobs.iter().filter(|job| !job.is_held());
@@ -392,12 +373,7 @@ fn retain_edited(jobs: &mut Vec<NamedJob>, outcomes: Vec<JobEditOutcome>) -> Giv
 impl Change<'_> {
     /// Returns the domain in whose name the caller changes the job, which is `None` for the site.
     /// Returns nothing if the job is to be skipped, and counts one that another's hold protects.
-    fn admit(
-        &self,
-        job: &NamedJob,
-        knows_owners: bool,
-        denied: &mut u64,
-    ) -> Option<Option<Domain>> {
+    fn admit(&self, job: &NamedJob, denied: &mut u64) -> Option<Option<Domain>> {
         let scope = self.by.scope;
         if scope.is_site() {
             return Some(None);
@@ -405,10 +381,8 @@ impl Change<'_> {
         let domain = (self.submitted_in).or_else(|| scope.owner_of(job))?;
         let is_own_hold = hold_domain(&job.info).is_some_and(|of| scope.contains(of));
         let reason = job.info.hold.as_ref().map(|hold| hold.reason);
-        let is_protected = knows_owners
-            && job.is_held()
-            && !is_own_hold
-            && reason != Some(HoldReason::Undeliverable);
+        let is_protected =
+            job.is_held() && !is_own_hold && reason != Some(HoldReason::Undeliverable);
         // A job keeps its destination if only some of its recipients are renamed into other domains.
         let has_left = |of: &Domain| *of != job.info.destination && !scope.contains(of);
         let has_foreign_copy = *domain == job.info.destination
@@ -437,19 +411,12 @@ impl Change<'_> {
             .then(|| hold.detail.clone())
     }
 
-    /// True if the action changes the job, judging by its state just before.
-    fn affects(&self, job: &NamedJob, hold: &JobHold) -> bool {
+    /// True if an action on whole jobs changes the job, judging by its state just before.
+    fn affects(&self, job: &NamedJob) -> bool {
         match self.action {
-            QueueAction::Hold => match &job.info.hold {
-                Some(earlier) => hold.replaces(earlier),
-                None => !job.is_held(),
-            },
-            QueueAction::Release => job.is_held(),
             QueueAction::Retry => job.info.state == DeliveryJobState::Waiting,
-            QueueAction::Delete => true,
-            QueueAction::Bounce | QueueAction::Redirect => {
-                !matches!(job.info.state, DeliveryJobState::Claimed(_))
-            }
+            QueueAction::Bounce => !matches!(job.info.state, DeliveryJobState::Claimed(_)),
+            _ => true,
         }
     }
 

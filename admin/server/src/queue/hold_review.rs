@@ -20,7 +20,7 @@ use mailrook_store_api::{
     },
 };
 use mailrook_trace::{EventClass, TraceEvent, TraceStep};
-use mailrook_types::{Feature, ShardId, Timestamp, millis};
+use mailrook_types::{ShardId, Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -50,7 +50,7 @@ const STATE: Setting<'static, ReviewState> = Setting::new("hold-review", Codec::
 struct ReviewState {
     last_digest: Timestamp,
     next_digest: Timestamp,
-    /// Earliest expiry of quarantined mail; `None` below [`Feature::JobEdits`].
+    /// Earliest expiry of quarantined mail; `None` in a state that 0.3.0 stored.
     grace_ends: Option<Timestamp>,
     /// Earliest expiry of any mail by age.
     notice_ends: Timestamp,
@@ -115,7 +115,7 @@ pub async fn is_expiry_announced(
     now: Timestamp,
 ) -> Result<bool, StoreError> {
     let stored = STATE.get(directory).await?;
-    Ok(now >= ReviewState::resume(stored, false, now).notice_ends)
+    Ok(now >= ReviewState::resume(stored, now).notice_ends)
 }
 
 /// Returns the time at which mail under this hold is deleted, if it is.
@@ -147,9 +147,6 @@ impl RequestHandler {
         undeliverable_bytes_max: u64,
     ) -> Result<(), StoreError> {
         let (queue, directory) = (&*self.queue, &*self.directory);
-        if !queue.has_custody().await? {
-            return Ok(());
-        }
         let (mut occupied, mut with_old_mail) = (Vec::new(), Vec::new());
         let summaries = ShardQueueSummaries::of_all(queue).await;
         let is_complete = summaries.unreached.is_empty();
@@ -167,8 +164,7 @@ impl RequestHandler {
                 _ => Ok(()),
             };
         }
-        let may_expire = self.mailstore.has_feature(Feature::JobEdits).await?;
-        let mut state = ReviewState::resume(stored, may_expire, now);
+        let mut state = ReviewState::resume(stored, now);
         let is_digest_due = now >= state.next_digest;
         let shards = if is_digest_due { &occupied } else { &with_old_mail };
         let mut scan = self.scan_holds(shards, &state, now).await;
@@ -212,9 +208,7 @@ impl RequestHandler {
         }
         let state = with_timeout(STATE.get(&*self.directory)).await;
         let mut grace = state.ok().flatten().map(ReviewState::grace).unwrap_or_default();
-        if grace.quarantine.is_none() && self.can_edit_jobs().await {
-            grace.quarantine = Some(Timestamp::now());
-        }
+        grace.quarantine.get_or_insert_with(Timestamp::now);
         grace
     }
 
@@ -298,7 +292,7 @@ impl ReviewState {
     }
 
     /// Continues from the stored state, with a grace period if nobody can have been warned.
-    fn resume(stored: Option<ReviewState>, may_expire: bool, now: Timestamp) -> ReviewState {
+    fn resume(stored: Option<ReviewState>, now: Timestamp) -> ReviewState {
         let after_notice = now.saturating_add(WARNING_PERIOD);
         let mut state = stored.unwrap_or(ReviewState {
             last_digest: Timestamp(0),
@@ -314,8 +308,7 @@ impl ReviewState {
         if was_interrupted {
             state.notice_ends = after_notice;
         }
-        let grace_ends = state.grace_ends.unwrap_or(now.saturating_add(RETENTION));
-        state.grace_ends = may_expire.then_some(grace_ends);
+        state.grace_ends.get_or_insert(now.saturating_add(RETENTION));
         // The clock may have been set back.
         state.notice_ends = state.notice_ends.min(after_notice);
         state.last_complete = state.last_complete.min(now);

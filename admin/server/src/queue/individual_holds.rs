@@ -55,7 +55,7 @@ impl RequestHandler {
                 && !job.is_partial
         };
         let marked = Vec::from_iter(jobs.iter_mut().filter(is_marked));
-        if marked.is_empty() || !self.can_edit_jobs().await {
+        if marked.is_empty() {
             return Ok(());
         }
         let selections = marked.iter().map(|job| job.selection()).collect();

@@ -14,7 +14,7 @@ use mailrook_store_api::{
         Redirection, limits::RECIPIENTS_PER_JOB_MAX,
     },
 };
-use mailrook_types::{AccountId, Address, Feature, Timestamp};
+use mailrook_types::{AccountId, Address, Timestamp};
 
 use super::NamedJob;
 use crate::request_handler::{AdminError, RequestHandler};
@@ -32,7 +32,6 @@ impl RequestHandler {
         &self,
         to: &Address,
     ) -> Result<Vec<RedirectTarget>, AdminError> {
-        self.mailstore.require(Feature::JobEdits).await??;
         let local = |address, account| RedirectTarget { address, account, is_remote: false };
         let remote = |address| RedirectTarget { address, account: None, is_remote: true };
         match self.directory.resolve(to).await? {

@@ -8,8 +8,7 @@ use mailrook_types::ShardId;
 
 use super::overview::with_timeout;
 
-/// Reads the totals of these shards. Omits those that do not respond, and all of them below the
-/// feature level of custody.
+/// Reads the totals of these shards. Omits those that do not respond.
 pub async fn undeliverable_totals(
     queue: &dyn MailQueue,
     shards: &[ShardId],

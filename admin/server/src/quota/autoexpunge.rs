@@ -12,9 +12,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, PolicySubject},
     shard::{CommandRefusal, MailboxInfo, account_operation},
 };
-use mailrook_types::{
-    AccountId, Address, Domain, Feature, MailboxId, SpecialUse, Timestamp, Uid, UidSet,
-};
+use mailrook_types::{AccountId, Address, Domain, MailboxId, SpecialUse, Timestamp, Uid, UidSet};
 use tracing::info;
 
 use super::{CONCURRENCY, edited, expiry_start::ExpiryStarts, kept_use::note_kept_mail, shown};
@@ -102,9 +100,6 @@ impl RequestHandler {
     ) -> Result<QuotaReply, AdminError> {
         check_ages(&settings)?;
         let [trash_days, junk_days, other_days, keep_deleted_days] = settings;
-        if other_days.or(keep_deleted_days).is_some() {
-            self.mailstore.require(Feature::KeptMail).await??;
-        }
         let (owner, record) = self.autoexpunge_owner(&domain, &account).await?;
         if keep_deleted_days.is_some() {
             note_kept_mail(&*self.directory).await?;

@@ -20,7 +20,7 @@ use mailrook_store_api::{
     meta::{PolicyKind, PolicySubject},
     shard::RetentionState,
 };
-use mailrook_types::{Address, Domain, Feature, Timestamp};
+use mailrook_types::{Address, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -187,9 +187,6 @@ impl QuotaSweeper {
     }
 
     async fn is_due(&mut self, admin: &RequestHandler, now: Timestamp) -> Result<bool, AdminError> {
-        if !admin.mailstore.has_feature(Feature::Policies).await? {
-            return Ok(false);
-        }
         let version = |kind: PolicyKind| admin.directory.setting(&kind.version_setting());
         let (quotas, ages, legal_holds) = futures::try_join!(
             version(PolicyKind::DEFAULT_QUOTA),

@@ -13,7 +13,7 @@ use mailrook_admin_api::{
 use mailrook_rules::{Action, Origin, Rule, forget_hits, read_hits};
 use mailrook_shared_state::policies::{self as policies, Stored};
 use mailrook_store_api::meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicySubject};
-use mailrook_types::{Feature, Timestamp};
+use mailrook_types::Timestamp;
 
 use self::info::{ScopeNames, parse_conditions, rule_info, stored_action};
 use super::{
@@ -63,9 +63,6 @@ impl RequestHandler {
     async fn add_rule(&self, new: NewRule) -> Result<RuleReply, AdminError> {
         let mut rule = checked_rule(&new)?;
         let owner = self.rule_owner(&new.scope).await?;
-        if rule.enforced {
-            self.mailstore.require(Feature::EnforcedRules).await??;
-        }
         let (key, directory) = (rule.key(owner.clone()), &*self.directory);
         let before = policies::get::<Rule>(directory, key.clone()).await?;
         if let Some(before) = &before {

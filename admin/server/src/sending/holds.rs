@@ -65,13 +65,11 @@ impl RequestHandler {
         let is_site = by.scope.is_site();
         let changed = (record.hold.as_ref()).is_none_or(|hold| is_site && hold.domain.is_some());
         if changed {
-            // Below that level, the held jobs record no owner, so only the site can release them.
-            let is_domains = !is_site && self.queue.has_custody().await?;
             record.hold = Some(SendingHold {
                 cause: HoldCause::Manual,
                 reason: reason.to_owned(),
                 since: Timestamp::now(),
-                domain: is_domains.then(|| account.address.domain.clone()),
+                domain: (!is_site).then(|| account.address.domain.clone()),
                 administrator: by.name.map(str::to_owned),
             });
             let change = record.replacing(account.id, version);

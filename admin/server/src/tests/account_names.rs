@@ -1,7 +1,6 @@
 //! Display names, the search within names and addresses, and the aliases of an account.
 
 use mailrook_admin_api::RoleGrant;
-use mailrook_types::{Feature, FeatureDisabled};
 
 use super::*;
 
@@ -93,20 +92,6 @@ async fn import_drops_colour_codes_from_a_name() {
     let import = json!({"command": "account-import", "accounts": accounts});
     server.ask(import).await;
     assert_eq!(show(&server, BOB).await["name"], "José Müller");
-}
-
-#[tokio::test]
-async fn names_are_not_stored_below_the_feature_level() {
-    let server = start_with_accounts(&[BOB]).await;
-    server.twin.set_level(Feature::DisplayNames.level() - 1);
-    let refused = set_name(&server, BOB, "Bob").await;
-    assert!(refused["refused"].as_str().unwrap().contains("level 14"));
-    let import = json!({"command": "account-import",
-        "accounts": [{"address": "ann@a.test", "name": "Ann"}]});
-    let note = format!("the name is not imported: {}", FeatureDisabled(Feature::DisplayNames));
-    let expected = json!([{"result": "added", "notes": [note]}]);
-    assert_eq!(server.ask(import).await["imported_accounts"], expected);
-    assert_eq!(show(&server, "ann@a.test").await["name"], Value::Null);
 }
 
 #[tokio::test]

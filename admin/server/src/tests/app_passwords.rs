@@ -1,6 +1,5 @@
 //! App passwords and second factors.
 
-use mailrook_types::Feature;
 use serde_json::json;
 
 use super::start;
@@ -46,7 +45,7 @@ async fn an_app_password_is_shown_once_and_ends_its_sessions() {
 }
 
 #[tokio::test]
-async fn sso_rebind_checks_its_subjects_and_the_feature_level() {
+async fn sso_rebind_checks_its_subjects() {
     let server = start();
     let domain = json!({"command": "domain-add", "domain": "example.test", "without_keys": true});
     server.ask(domain).await;
@@ -61,6 +60,4 @@ async fn sso_rebind_checks_its_subjects_and_the_feature_level() {
         assert!(rebind(subjects).await.contains("at most 2 subjects"));
     }
     assert!(rebind(&["a", "b"]).await.contains("sso_binding"));
-    server.twin.set_level(Feature::SubjectBindings.level() - 1);
-    assert!(rebind(&["a"]).await.contains("mailrook cluster upgrade"));
 }

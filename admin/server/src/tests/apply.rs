@@ -4,7 +4,7 @@ use mailrook_account_sync::Link;
 use mailrook_admin_api::{AdminRequest, ApplyPlan, ApplyStep};
 use mailrook_shared_state::policies;
 use mailrook_store_api::meta::PolicySubject;
-use mailrook_types::{Address, Feature};
+use mailrook_types::Address;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};
 
@@ -145,9 +145,6 @@ async fn plan_refuses_exactly_what_its_requests_would() {
     let (server, mut random) = (site().await, StdRng::seed_from_u64(2));
     let mut refusals = 0;
     for round in 0..40 {
-        // Only the handlers ask the mail store for its level.
-        let level = Feature::EnforcedRules.level() - u32::from(random.random_bool(0.5));
-        server.twin.set_level(level);
         let (local, bytes) = (format!("u{round}"), random.random_range(1..40_u64));
         let address = format!("{local}@a.test");
         let targets = json!([format!("u{}@a.test", random.random_range(0..=round))]);

@@ -1,7 +1,6 @@
 //! Send-as grants, shares of whole accounts, groups, and team mailboxes.
 
 use mailrook_store_api::meta::{MetaCommand, MetaReply};
-use mailrook_types::Feature;
 
 use super::*;
 
@@ -190,12 +189,4 @@ async fn unsharing_a_mailbox_reports_the_rights_that_remain() {
     assert_eq!(server.ask(shares).await["shares"], json!([]));
     let listed = delegate(&server, "shares", json!({})).await;
     assert_eq!(listed["grants"], json!([]));
-}
-
-#[tokio::test]
-async fn grants_are_refused_below_their_feature_level() {
-    let server = site().await;
-    server.twin.set_level(Feature::Delegation.level() - 1);
-    let reply = send_as(&server, "send-as-add", "bob", "ann").await;
-    assert!(refusal(&reply).contains("mailrook cluster upgrade"));
 }

@@ -73,15 +73,6 @@ async fn subaddress_targets_follow_a_rename_and_keep_their_delimiter() {
 }
 
 #[tokio::test]
-async fn other_delimiters_need_the_feature_level() {
-    let server = start();
-    server.twin.set_level(14);
-    assert_eq!(set(&server, "+").await, json!({"done": true}));
-    let refusal = set(&server, "-").await.to_string();
-    assert!(refusal.contains("feature level 15"), "{refusal}");
-}
-
-#[tokio::test]
 async fn freed_address_is_no_subaddress_of_somebody_else() {
     let lena = at("ann-lena");
     let account = json!({"command": "account-add", "address": lena});

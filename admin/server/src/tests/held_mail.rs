@@ -7,7 +7,7 @@ use mailrook_store_api::{
         DeduplicationKey, DeliveryJobInfo, HoldOwner, HoldReason, JobHold, QueuedMessageOrigin,
     },
 };
-use mailrook_types::{Feature, ReversePath, ShardId, Timestamp};
+use mailrook_types::{ReversePath, ShardId, Timestamp};
 
 use super::{
     lifecycle::{done, held_for_bob, server_with_users},
@@ -60,7 +60,7 @@ async fn review(server: &Server, start: Timestamp, day: i64) -> [usize; 3] {
 }
 
 #[tokio::test]
-async fn change_reaches_only_the_named_recipient_or_is_refused() {
+async fn change_reaches_only_the_named_recipient() {
     for (change, to, left) in [
         ("release", None, "bob@a.test! ann@a.test"),
         ("delete", None, "bob@a.test!"),
@@ -71,11 +71,6 @@ async fn change_reaches_only_the_named_recipient_or_is_refused() {
         let job = hold(&server, HoldReason::Rule, Timestamp::now()).await;
         let request = json!({"command": "queue-change", "jobs": [job], "change": change,
                              "recipient": "Ann@a.test", "to": to});
-        server.twin.set_level(Feature::JobEdits.level() - 1);
-        let refusal = server.ask(request.clone()).await.to_string();
-        assert!(refusal.contains("feature level 15"), "{refusal}");
-        assert_eq!(recipients(&server).await, "bob@a.test! ann@a.test!");
-        server.twin.set_level(Feature::JobEdits.level());
         assert_eq!(done(&server, request).await["changed_jobs"], 1);
         assert_eq!(recipients(&server).await, left);
     }
@@ -142,14 +137,11 @@ async fn old_quarantine_expires_only_after_notice_and_unless_it_is_kept() {
 }
 
 #[tokio::test]
-async fn quarantine_outlasts_a_low_feature_level_and_a_long_outage() {
+async fn quarantine_outlasts_a_long_outage() {
     let (server, start) = (server_with_users().await, Timestamp::now());
     hold(&server, HoldReason::Rule, start).await;
-    server.twin.set_level(Feature::JobEdits.level() - 1);
     review(&server, start, 0).await;
-    assert_eq!(review(&server, start, 50).await, [1, 1, 0]);
-    server.twin.set_level(Feature::JobEdits.level());
-    assert_eq!(review(&server, start, 51).await, [1, 1, 0]);
+    assert_eq!(review(&server, start, 1).await, [1, 1, 0]);
     assert_eq!(review(&server, start, 200).await, [1, 2, 1]);
 }
 

@@ -6,7 +6,6 @@ use mailrook_store_api::{
     meta::{AccountHome, DirectoryEdit, PolicyKind, Transaction, meta_command},
     shard::retention_call,
 };
-use mailrook_types::Feature;
 
 use super::*;
 
@@ -82,8 +81,6 @@ async fn legal_hold_is_in_force_until_the_last_one_is_lifted() {
     server.run("legal-hold/lift", of_domain()).await;
     assert!(!server.enforces(ANN).await);
 
-    server.twin.set_level(Feature::KeptMail.level() - 1);
-    assert!(run(&server.handler, "legal-hold/set", of_ann()).await.is_err());
     let list = server.run("legal-hold/list", json!({})).await;
     assert_eq!(list["legal_hold_reply"]["holds"], json!([]));
 }

@@ -81,12 +81,8 @@ async fn domain_rename_names_all_conflicts_and_keeps_domain_shares() {
 }
 
 #[tokio::test]
-async fn older_cluster_refuses_alias_domains_and_still_renames_accounts() {
+async fn rename_leaves_an_alias_only_on_request() {
     let server = server_with_users().await;
-    server.twin.set_level(Feature::DomainAliases.level() - 1);
-    let add = json!({"alias": "b.test", "domain": "a.test"});
-    let refused = server.ask(lifecycle("domain-alias-add", add)).await;
-    assert!(refused["refused"].to_string().contains("feature level 13"));
     let keep = json!({"from": "ann@a.test", "to": "anna@a.test", "keep_old_address": true});
     done(&server, lifecycle("account-rename", keep)).await;
     // The released request leaves no alias.

@@ -419,11 +419,14 @@ fn the_audit_log_tells_an_unlimited_quota_from_the_default() {
 async fn simultaneous_changes_of_two_limits_both_last() {
     let site = Site::new().await;
     let (handler, ann) = (&site.admin, Address::parse(ANN).unwrap());
-    let before = handler.known_account(&ann).await.unwrap();
-    for (bytes, messages) in [(Some(Some(5)), None), (None, Some(Some(7)))] {
-        let command = handler.quota_command(&before, bytes, messages).await.unwrap();
-        handler.change(command).await.unwrap();
-    }
+    let change = |quota_bytes, quota_messages| {
+        handler.handle(AdminRequest::AccountQuota {
+            address: ann.clone(),
+            quota_bytes,
+            quota_messages,
+        })
+    };
+    futures::try_join!(change(Some(Some(5)), None), change(None, Some(Some(7)))).unwrap();
     let after = handler.known_account(&ann).await.unwrap();
     assert_eq!((after.quota_storage_bytes, after.quota_messages), (Some(5), Some(7)));
 }

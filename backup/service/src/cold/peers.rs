@@ -1,5 +1,4 @@
-//! JSON requests between nodes for the cold tier, from `Feature::ColdTier` on. Variants and fields
-//! may only be added.
+//! JSON requests between nodes for the cold tier. Variants and fields may only be added.
 
 use std::{sync::Arc, thread, time::Duration};
 

@@ -13,9 +13,8 @@ use mailrook_backup::ColdStore;
 use mailrook_cold::PackStore;
 use mailrook_config::ColdConfig;
 use mailrook_mailbox::PackId;
-use mailrook_store_api::{DirectoryCalls as _, Mailstore, StoreError, meta::meta_query};
+use mailrook_store_api::{DirectoryCalls as _, meta::meta_query};
 use mailrook_supervisor::meter_blocking;
-use mailrook_types::Feature;
 use tokio::{sync::oneshot, time::timeout};
 use tracing::warn;
 
@@ -130,14 +129,11 @@ fn probe(tier: &Arc<Tier>, to: &str) -> Result<(), Box<dyn Error>> {
     if tier.probe.lock().is_initialised {
         return Ok(tier.store.check_marker()?);
     }
-    let record = tier.wait(|tier| async move {
-        let is_enabled = Mailstore::has_feature(tier.directory(), Feature::ColdTier).await?;
-        let record = TierRecord::read(tier.directory(), tier.backups.cluster).await?;
-        Ok::<_, StoreError>(is_enabled.then_some(record))
-    });
+    let record = tier
+        .wait(|tier| async move { TierRecord::read(tier.directory(), tier.backups.cluster).await });
     match record {
-        Ok(Ok(Some(record))) if record.initialised.contains(to) => {}
-        Ok(Ok(Some(_))) if tier.backups.leads_meta_group() => {
+        Ok(Ok(record)) if record.initialised.contains(to) => {}
+        Ok(Ok(_)) if tier.backups.leads_meta_group() => {
             tier.store.initialise()?;
             let to = to.to_owned();
             tier.wait(|tier| async move {

@@ -12,9 +12,9 @@ use mailrook_mailbox::{
     ColdCommand, PackId, ShardCommand,
     cold::{PackState, packs},
 };
-use mailrook_store_api::{DirectoryCalls as _, Mailstore, meta::meta_list};
+use mailrook_store_api::{DirectoryCalls as _, meta::meta_list};
 use mailrook_tiering::{Interruption, ShardTiering, TierHost, TierPolicy, TierReport};
-use mailrook_types::{Feature, FeatureDisabled, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 
 use super::{
     deletion::check_claims,
@@ -82,9 +82,6 @@ fn led_shards(tier: &Tier) -> Vec<(ShardId, u64)> {
 
 fn policy(tier: &Arc<Tier>) -> Result<TierPolicy, Interruption> {
     tier.wait(|tier| async move {
-        if !Mailstore::has_feature(tier.directory(), Feature::ColdTier).await.map_err(waiting)? {
-            return Err(waiting(FeatureDisabled(Feature::ColdTier)));
-        }
         let directory = tier.directory().cached_directory();
         let record = TierRecord::read(&directory, tier.backups.cluster).await.map_err(waiting)?;
         if !tier.config.to.as_ref().is_some_and(|to| record.initialised.contains(to)) {
@@ -121,8 +118,7 @@ fn catch_up(tier: &Arc<Tier>, group: &Arc<dyn ConsensusGroup>) -> Option<()> {
 }
 
 fn report_packs(tier: &Arc<Tier>, shard: ShardId, term: u64) -> Option<()> {
-    let group = tier.backups.replicas.node.group(shard);
-    let group = group.filter(|_| tier.directory().has_reached(Feature::ColdTier))?;
+    let group = tier.backups.replicas.node.group(shard)?;
     catch_up(tier, &group)?;
     // The packs that a recall has emptied are not needed, and the operator may delete them.
     let is_used = |state: &PackState| matches!(state, PackState::Stored { live_bytes: 1.., .. });

@@ -10,9 +10,9 @@ use mailrook_admin_api::{ColdShardStatus, ColdStatus, Finding, Severity, Subsyst
 use mailrook_admin_host::{AdminError, ColdHost};
 use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_config::Config;
-use mailrook_store_api::{AccountDirectory as _, DirectoryCalls as _, Mailstore, meta::meta_query};
+use mailrook_store_api::{AccountDirectory as _, DirectoryCalls as _, meta::meta_query};
 use mailrook_tiering::TierReport;
-use mailrook_types::{Domain, Feature, FeatureDisabled, ShardId, Timestamp};
+use mailrook_types::{Domain, ShardId, Timestamp};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -65,8 +65,7 @@ impl ColdService {
 
     async fn collect_status(&self) -> ColdStatus {
         let tier = &self.tier();
-        let (own, is_enabled) = (tier.report(), tier.directory().has_reached(Feature::ColdTier));
-        let others = if is_enabled { (tier.other_members)() } else { Vec::new() };
+        let (own, others) = (tier.report(), (tier.other_members)());
         let others = join_all(others.into_iter().map(|(node, name)| async move {
             Some((name, tier.ask::<NodeTierReport>(node, ColdRequest::Report).await.ok()?))
         }));
@@ -139,9 +138,6 @@ impl ColdHost for ColdService {
     fn recall(&self, is_recalling: bool) -> BoxFuture<'_, Result<(), AdminError>> {
         let tier = self.tier();
         Box::pin(async move {
-            if !Mailstore::has_feature(tier.directory(), Feature::ColdTier).await? {
-                return Err(AdminError::Refused(FeatureDisabled(Feature::ColdTier).to_string()));
-            }
             let change = |record: &mut TierRecord| record.is_recalling = is_recalling;
             Ok(TierRecord::update(tier.directory(), tier.backups.cluster, change).await?)
         })

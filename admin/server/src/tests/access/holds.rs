@@ -10,7 +10,7 @@ use mailrook_store_api::{
         TransportRequirements,
     },
 };
-use mailrook_types::{Address, Domain, Feature, ReversePath, Timestamp};
+use mailrook_types::{Address, Domain, ReversePath, Timestamp};
 
 use super::*;
 
@@ -315,26 +315,6 @@ async fn domain_role_ends_only_its_own_account_holds() {
     caller.site.run("sending/hold", user.clone()).await;
     caller.get("sending/hold", user.clone()).await;
     caller.assert_denied("sending/release", user, "the site role").await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn holds_below_level_14_stay_the_sites() {
-    let caller = Caller::new(&own(Role::Domain)).await;
-    caller.site.set_level(Feature::Custody.level() - 1);
-    let mail = caller.site.receive("user@own.test", None).await;
-    let user = json!({"address": "user@own.test"});
-    caller.get("queue-change", mail.change("hold")).await;
-    caller.get("sending/hold", user.clone()).await;
-    assert_eq!(caller.site.job(&mail).await["state"], "held");
-    for (id, body) in [
-        ("queue-preview", mail.named()),
-        ("queue-change", mail.change("release")),
-        ("sending/release", user),
-    ] {
-        caller.assert_denied(id, body, "the site role").await;
-    }
-    let deleted = caller.get("queue-change", mail.change("delete")).await;
-    assert_eq!(deleted["changed_jobs"], 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mailrook_directory::domain_controls::is_suspended;
 use mailrook_store_api::{DeliveryRequest, MailboxRecipient, PreparedMessage};
-use mailrook_types::{Address, Domain, Feature, Flags, Timestamp};
+use mailrook_types::{Address, Domain, Flags, Timestamp};
 
 use super::*;
 
@@ -453,22 +453,4 @@ async fn rename_cannot_escape_an_enforced_rule() {
         let (found, reply) = caller.call("account-rename", &rename).await;
         assert_eq!(found, status, "{side} {pattern}, {to}: {reply}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn controls_are_refused_below_level_14() {
-    let mut caller = Caller::new(&own(Role::Domain)).await;
-    let root = caller.site.token(&RoleGrant::SITE).await;
-    caller.site.set_level(Feature::DomainLimits.level() - 1);
-    let default = json!({"domain": "own.test", "bytes": 10});
-    caller.assert_refused("quota/default-set", default, "feature level 14").await;
-    caller.token = root;
-    for (id, body) in [
-        ("hosting/limit", json!({"domain": "own.test", "accounts": 9})),
-        ("hosting/suspend", own_domain()),
-        ("rule/add", enforced_rule(&json!({}))),
-    ] {
-        caller.assert_refused(id, body, "feature level 14").await;
-    }
-    assert_eq!(caller.usage().await["suspension"], Value::Null);
 }

@@ -1,7 +1,6 @@
 //! The site's postmaster, on a node whose hostname `m.test` is in no local domain.
 
-use mailrook_admin_api::AdminRequest;
-use mailrook_types::{Domain, Feature};
+use mailrook_types::Domain;
 
 use super::*;
 
@@ -42,36 +41,16 @@ async fn new_customer_does_not_become_the_postmaster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_account_cannot_move_into_the_site_domain_below_level_15() {
+async fn older_account_may_move_into_the_site_domain() {
     let site = Site::without_domains();
     site.add_domains(&["own.test", "acme.test"]).await;
     site.postmaster(json!({"domain": "own.test"})).await;
     site.run("account-add", json!({"address": "old@acme.test"})).await;
     let role = grant(Role::Domain, Some(&["own.test", "acme.test"]));
     let token = site.token(&role).await;
-    site.set_level(Feature::PostmasterAliases.level() - 1);
     let caller = Caller { site, token };
     let rename = json!({"from": "old@acme.test", "to": "old@own.test"});
-    caller.assert_denied("account-rename", rename.clone(), "the site's").await;
-    caller.site.set_level(Feature::PostmasterAliases.level());
     caller.get("account-rename", rename).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn upgrade_keeps_the_postmaster() {
-    let site = Site::without_domains();
-    site.set_level(Feature::SitePostmaster.level() - 1);
-    site.add_domains(&["zoo.test", "bar.test"]).await;
-    assert_eq!(site.postmaster(json!({})).await, "postmaster@bar.test");
-    let choice = br#"{"domain": "zoo.test"}"#;
-    let request = AdminRequest::from_operation("administrator/postmaster", choice).unwrap();
-    let refusal = site.handler.handle(request).await.unwrap_err();
-    assert!(refusal.to_string().contains("level 14"), "{refusal}");
-
-    site.set_level(Feature::SitePostmaster.level());
-    assert_eq!(site.postmaster(json!({})).await, "postmaster@bar.test");
-    site.add_domains(&["acme.test"]).await;
-    assert_eq!(site.postmaster(json!({})).await, "postmaster@bar.test");
 }
 
 #[tokio::test(start_paused = true)]

@@ -111,16 +111,6 @@ async fn promotion_waits_for_a_lockout_once_a_lesser_role_has_set_a_password() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn setter_of_a_password_is_not_stored_below_level_16() {
-    let site = site_with_ann_and_bob().await;
-    site.set_level(15);
-    let token = site.token(&grant(Role::HelpDesk, None)).await;
-    let body = json!({"address": ANN, "name": "main", "password": "battery staple"});
-    assert_eq!(site.call(&token, "password-set", &body).await.0, 200);
-    site.run("administrator/set", json!({"address": ANN, "grant": RoleGrant::SITE})).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn smtp_login_is_protected_if_its_rights_exceed_the_role() {
     for (rights, expected) in [
         ("senders = ['@own.test']", 200),

@@ -72,10 +72,9 @@ fn redirect(owner: &str, to: &str) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn master_is_protected_at_every_feature_level() {
-    for (grant, level) in [(grant(Role::HelpDesk, None), 14), (own(Role::Domain), 13)] {
+async fn master_is_protected_from_lesser_roles() {
+    for grant in [grant(Role::HelpDesk, None), own(Role::Domain)] {
         let caller = Caller::new(&grant).await;
-        caller.site.set_level(level);
         caller.assert_manageable(PEER).await;
         caller.site.set_masters(&["Peer@alias.own.test"]);
         caller.assert_protected(PEER, "is a master user").await;
@@ -144,9 +143,6 @@ async fn node_publishes_its_masters_and_drops_those_of_former_nodes() {
     let announced = site.handler.directory.command(MetaCommand::AnnounceNode(node));
     announced.await.unwrap();
     site.set_masters(&[PEER]);
-    site.set_level(13);
-    assert!(site.published_masters().await.is_empty());
-    site.set_level(14);
     site.publish_node("gone", &[USER], None).await;
     assert_eq!(site.published_masters().await, [("m1".to_owned(), 1)]);
     site.set_masters(&[]);

@@ -1,18 +1,13 @@
 //! Takes everything that names an account's address through rename, a move to another domain,
 //! removal, reuse and restore.
 
-use std::sync::Arc;
-
 use mailrook_admin_api::{RESTORE_STAGING_PREFIX, RestoreStep};
 use mailrook_auth::{AccountBindings, BoundSetting};
 use mailrook_config::Config;
 use mailrook_directory::former_addresses::FormerIndex;
 use mailrook_sender::{RelayTls, RelayedSender, SenderRelay};
 use mailrook_shared_state::policies;
-use mailrook_store_api::{
-    AccountDirectory, StoreFuture,
-    meta::{AccountRecord, ClusterSettings, MetaAnswer, MetaCommand, MetaQuery, MetaReply},
-};
+use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::Address;
 
 use super::{
@@ -286,44 +281,22 @@ async fn smtp_login_passes_on_only_by_command_or_a_new_entry() {
     }
 }
 
-/// Directory that reports feature level 15.
-struct Level15(Arc<dyn AccountDirectory>);
-
-impl AccountDirectory for Level15 {
-    fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
-        self.0.command(command)
-    }
-
-    fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-        let settings = ClusterSettings { feature_level: 15, ..ClusterSettings::default() };
-        match query {
-            MetaQuery::ClusterSettings => {
-                Box::pin(async move { Ok(MetaAnswer::ClusterSettings(settings)) })
-            }
-            query => self.0.query(query),
-        }
-    }
-}
-
 #[tokio::test]
-async fn settings_are_published_and_bound_only_from_level_16() {
-    let old = r#"{"node":"m1","hostname":"m.test","masters":[],"local_mail_to":null}"#;
-    let new = old.replace('}', r#","named":[["smtp_client.logins","bob@a.test"]]}"#);
-    for (is_upgraded, golden) in [(false, old), (true, &new)] {
-        let mut site = site_with(&[ANN, BOB]).await;
-        site.configure(&LOGINS.replace("BOB", "'bob@a.test'"));
-        if !is_upgraded {
-            site.handler.directory = Arc::new(Level15(Arc::clone(&site.handler.directory)));
-        }
-        site.handler.publish_site_addresses().await.unwrap();
-        let directory = &*site.handler.directory;
-        let record = policies::get::<NodeAddresses>(directory, NodeAddresses::key("m1")).await;
-        assert_eq!(serde_json::to_string(&record.unwrap().unwrap().value).unwrap(), golden);
-        assert_eq!(directory.setting("smtp-login-bindings").await.unwrap().is_some(), is_upgraded);
-        remove(&site, BOB).await;
-        assert!(is_held(&site, "account-add", json!({"address": BOB})).await);
-        // The published record is all that another node has.
-        site.configure("");
-        assert_eq!(is_held(&site, "account-add", json!({"address": BOB})).await, is_upgraded);
-    }
+async fn settings_are_published_and_bound() {
+    let golden = concat!(
+        r#"{"node":"m1","hostname":"m.test","masters":[],"local_mail_to":null,"#,
+        r#""named":[["smtp_client.logins","bob@a.test"]]}"#
+    );
+    let site = site_with(&[ANN, BOB]).await;
+    site.configure(&LOGINS.replace("BOB", "'bob@a.test'"));
+    site.handler.publish_site_addresses().await.unwrap();
+    let directory = &*site.handler.directory;
+    let record = policies::get::<NodeAddresses>(directory, NodeAddresses::key("m1")).await;
+    assert_eq!(serde_json::to_string(&record.unwrap().unwrap().value).unwrap(), golden);
+    assert!(directory.setting("smtp-login-bindings").await.unwrap().is_some());
+    remove(&site, BOB).await;
+    assert!(is_held(&site, "account-add", json!({"address": BOB})).await);
+    // The published record is all that another node has.
+    site.configure("");
+    assert!(is_held(&site, "account-add", json!({"address": BOB})).await);
 }

@@ -126,10 +126,6 @@ impl Site {
         self.store.advance_log_time(by);
     }
 
-    pub(super) fn set_level(&self, level: u32) {
-        self.store.set_level(level);
-    }
-
     /// Makes a request that must succeed, without any role check.
     pub(super) async fn run(&self, id: &str, body: Value) -> Value {
         self.try_run(id, body).await.unwrap_or_else(|error| panic!("{id}: {error}"))

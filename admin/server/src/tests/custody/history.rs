@@ -263,8 +263,6 @@ pub struct TraceLine {
 
 #[derive(Default)]
 pub struct History {
-    /// Feature level of the cluster.
-    pub level: u32,
     /// True if the site has a client table and a milter.
     pub has_clients: bool,
     /// True if the limit on undeliverable mail is so low that it may be reached.
@@ -349,7 +347,7 @@ impl Sender {
 
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "level {}, small hold store: {}", self.level, self.has_small_hold_store)?;
+        writeln!(f, "small hold store: {}", self.has_small_hold_store)?;
         let mut queue: &[QueuedCopy] = &[];
         for (number, step) in self.steps.iter().enumerate() {
             writeln!(f, "{number:3} day {}: {:?}", step.clock / DAY, step.operation)?;

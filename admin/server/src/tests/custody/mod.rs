@@ -33,13 +33,12 @@ use std::{
     thread,
 };
 
-use mailrook_types::Feature;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::{
     clients::Client,
-    history::{History, MilterVerdict},
+    history::{History, MilterVerdict, Party},
     ledger::Fault,
 };
 
@@ -48,9 +47,6 @@ const LONG_SEEDS: u64 = 10_000;
 
 /// Number of seeds that must reach the required coverage. [`SEEDS`] usually do.
 const COVERAGE_SEEDS: u64 = 100;
-
-/// Seeds within which the ledger must find the faults of the previous feature level.
-const PREVIOUS_LEVEL_SEEDS: Range<u64> = 5..37;
 
 /// Panics in a worker's current seed. The server survives those of its tasks, but the seed fails.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -130,7 +126,6 @@ const REQUIRED_COVERAGE: &[&str] = &[
 /// Seeds that one worker process runs.
 #[derive(Serialize, Deserialize)]
 struct Batch {
-    level: u32,
     seeds: Range<u64>,
     /// The worker runs every `stride`th seed.
     stride: usize,
@@ -149,14 +144,14 @@ struct SeedResult {
 #[test]
 fn every_acknowledged_copy_is_accounted_for() {
     let default = if env::var_os("MAILROOK_LONG").is_some() { LONG_SEEDS } else { SEEDS };
-    let (level, chosen) = (Feature::JobEdits.level(), chosen_seeds());
-    let mut results = run_seeds(level, chosen.clone().unwrap_or(0..default));
+    let chosen = chosen_seeds();
+    let mut results = run_seeds(chosen.clone().unwrap_or(0..default));
     if chosen.is_none() {
         for seed in default..COVERAGE_SEEDS {
             if missing_coverage(&results).is_empty() {
                 break;
             }
-            results.extend(run_seeds(level, seed..seed + 1));
+            results.extend(run_seeds(seed..seed + 1));
         }
     }
     let mut failures = Vec::new();
@@ -197,35 +192,21 @@ fn missing_coverage(results: &[SeedResult]) -> Vec<&'static str> {
     missing
 }
 
-/// Below [`Feature::Custody`], the queue knows recipients by address and drops what it cannot
-/// bounce.
 #[test]
-fn the_ledger_finds_loss_and_misdelivery_at_the_previous_feature_level() {
-    let mut missing = vec![Fault::Loss, Fault::Misdelivery];
-    for seed in PREVIOUS_LEVEL_SEEDS.step_by(2) {
-        let results = run_seeds(Feature::Custody.level() - 1, seed..seed + 1);
-        for fault in &results[0].faults {
-            assert!(!fault.contains("panicked"), "seed {seed}: {fault}");
-            missing.retain(|kind| !fault.starts_with(&format!("{kind:?}")));
-        }
-        if missing.is_empty() {
-            break;
-        }
-    }
-    assert!(missing.is_empty(), "no {missing:?}");
-}
-
-#[test]
-#[ignore = "subprocess of the tests above"]
+#[ignore = "subprocess of the test above"]
 fn worker() {
-    let batch = env::var(BATCH).expect("set by the tests above");
-    let Batch { level, seeds, stride } = serde_json::from_str(&batch).unwrap();
+    let batch = env::var(BATCH).expect("set by the test above");
+    let Batch { seeds, stride } = serde_json::from_str(&batch).unwrap();
     set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
     for seed in seeds.step_by(stride) {
         let mut history = History::default();
         let run = catch_unwind(AssertUnwindSafe(|| {
-            simulation::run(seed, level, &mut history);
-            ledger::audit(&history)
+            simulation::run(seed, &mut history);
+            let verdict = ledger::audit(&history);
+            if verdict.faults.is_empty() && verdict.coverage.contains(&"stored") {
+                assert_misrouting_is_found(&mut history);
+            }
+            verdict
         }));
         let verdict = run.unwrap_or_default();
         let mut faults = PANICS.lock().split_off(0);
@@ -240,13 +221,24 @@ fn worker() {
     }
 }
 
+/// Tests the ledger itself: sends all mail of a faultless history to a stranger instead.
+fn assert_misrouting_is_found(history: &mut History) {
+    for (party, _) in history.steps.iter_mut().flat_map(|step| &mut step.arrivals) {
+        *party = Party::Remote("stranger@far.test".to_owned());
+    }
+    let faults = ledger::audit(history).faults;
+    for kind in [Fault::Loss, Fault::Misdelivery] {
+        assert!(faults.iter().any(|(found, _)| *found == kind), "the ledger finds no {kind:?}");
+    }
+}
+
 /// Runs the seeds in about one process for each core. Threads would share the clock.
-fn run_seeds(level: u32, seeds: Range<u64>) -> Vec<SeedResult> {
+fn run_seeds(seeds: Range<u64>) -> Vec<SeedResult> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     // With an even stride, some workers would get all the slower, even seeds.
     let cores = (cores | 1).min(seeds.clone().count());
     let start = |core| {
-        let batch = Batch { level, seeds: seeds.start + core..seeds.end, stride: cores };
+        let batch = Batch { seeds: seeds.start + core..seeds.end, stride: cores };
         thread::spawn(move || run_worker(&batch))
     };
     let workers = Vec::from_iter((0..cores as u64).map(start));

@@ -8,7 +8,7 @@ use std::{mem, net::TcpListener, sync::Arc, time::Duration};
 use mailrook_sender::{UNDELIVERABLE_JOB_OVERHEAD, UndeliverableExpiry};
 use mailrook_store_api::{AccountDirectory, MailQueue};
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{Address, Feature, StoreClientId, Timestamp};
+use mailrook_types::{Address, StoreClientId, Timestamp};
 use serde_json::Value;
 use tokio::{
     runtime::{Builder, Runtime},
@@ -68,22 +68,17 @@ struct Simulation<'a> {
     history: &'a mut History,
 }
 
-/// Runs a seed, at no feature level above `level_max`. If the server panics, `history` has the steps
-/// until then.
-pub fn run(seed: u64, level_max: u32, history: &mut History) {
+/// Runs a seed. If the server panics, `history` has the steps until then.
+pub fn run(seed: u64, history: &mut History) {
     Timestamp::set_cluster_time(Some(START));
     let (has_clients, turn) = (seed.is_multiple_of(2), (seed / 2) as usize);
     let mut generator = Generator::new(seed, has_clients);
-    let level = match seed % 4 {
-        1 => Feature::Custody.level().min(level_max),
-        _ => level_max,
-    };
-    (history.level, history.has_clients) = (level, has_clients);
+    history.has_clients = has_clients;
     history.has_small_hold_store = match has_clients {
         true => opening::needs_small_hold_store(turn),
         false => generator.chance(25),
     };
-    let mut simulation = Simulation::start(level, history);
+    let mut simulation = Simulation::start(history);
     if has_clients {
         for mut operation in opening::operations(turn) {
             generator.complete(&mut operation, simulation.queue());
@@ -113,9 +108,8 @@ fn advance_clock(by: Duration) {
 }
 
 impl Simulation<'_> {
-    fn start(level: u32, history: &mut History) -> Simulation<'_> {
+    fn start(history: &mut History) -> Simulation<'_> {
         let cluster = MemoryCluster::new();
-        cluster.set_level(level);
         let backend = TcpListener::bind("127.0.0.1:0").unwrap();
         backend.set_nonblocking(true).unwrap();
         let setup = requests::setup(backend.local_addr().unwrap().port(), history.has_clients);

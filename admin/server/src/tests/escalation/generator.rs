@@ -62,6 +62,7 @@ type Operands = BTreeMap<&'static str, String>;
 struct Generator<'a> {
     site: &'a Site,
     grant: &'a RoleGrant,
+    effective: &'a RoleGrant,
     random: StdRng,
     oracle: Oracle<'a>,
     /// True if the site has acted since the oracle last read it.
@@ -73,14 +74,20 @@ struct Generator<'a> {
     outcome: Outcome,
 }
 
-/// Runs a seed for a role at a feature level, with these scenarios.
-pub async fn run(grant: &RoleGrant, seed: u64, level: u32, actions: Vec<Scenario>) -> Outcome {
+/// Runs a seed for a role, with these scenarios. Its requests have the rights of `effective`.
+pub async fn run(
+    grant: &RoleGrant,
+    effective: &RoleGrant,
+    seed: u64,
+    actions: Vec<Scenario>,
+) -> Outcome {
     // In every other seed, the role manages the domain of the site's postmaster.
     let domain = ["provider.test", "own.test"][(seed % 2) as usize];
-    let site = Box::pin(Site::new(level, domain)).await;
+    let site = Box::pin(Site::new(domain)).await;
     let mut generator = Generator {
         site: &site,
         grant,
+        effective,
         random: StdRng::seed_from_u64(seed),
         oracle: Oracle::new(&site, grant).await,
         is_stale: true,
@@ -315,7 +322,7 @@ impl Generator<'_> {
         [("$MESSAGE", id.to_string()), ("$JOB", format!("{id}.0"))]
     }
 
-    /// Makes a request of the site. It may be refused, for example for the feature level.
+    /// Makes a request of the site. It may be refused.
     async fn request_as_site(&mut self, step: &Step, body: &Value) {
         let id = step.operation;
         let result = self.site.call(&RoleGrant::SITE, id, body).await;
@@ -342,7 +349,7 @@ impl Generator<'_> {
         if hash.is_some_and(|hash| self.hashed.contains(&hash)) {
             return;
         }
-        let result = self.site.call(self.grant, id, body).await;
+        let result = self.site.call(self.effective, id, body).await;
         if let Ok(reply) = &result {
             self.hashed.extend(hash);
             self.oracle.check_reply(id, body, reply);

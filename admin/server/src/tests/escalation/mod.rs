@@ -18,7 +18,6 @@ mod snapshot;
 use std::{env, ops::Range};
 
 use mailrook_admin_api::{OPERATIONS, Role, RoleGrant};
-use mailrook_types::Feature;
 use serde_json::json;
 
 use self::{
@@ -26,9 +25,6 @@ use self::{
     oracle::Fault,
     scenarios::ACTIONS,
 };
-
-/// Seed of a site that gives none of its own mail to the role's domains.
-const PREVIOUS_LEVEL_SEED: u64 = 2;
 
 /// Minimum share of a role's requests that must succeed, in percent.
 const SUCCESS_PERCENT_MIN: usize = 40;
@@ -74,10 +70,7 @@ async fn assert_no_escalation(grant: &RoleGrant, default_seeds: u64) {
             Role::Domain => deal(ACTIONS, seed),
             _ => scenarios::parse(ACTIONS),
         };
-        outcomes.push((
-            seed,
-            generator::run(grant, seed, Feature::NodeAddresses.level(), actions).await,
-        ));
+        outcomes.push((seed, generator::run(grant, grant, seed, actions).await));
     }
     let mut report = String::new();
     for (seed, outcome) in &outcomes {
@@ -129,24 +122,6 @@ fn coverage_gaps(grant: &RoleGrant, outcomes: &[&Outcome]) -> Vec<String> {
     gaps
 }
 
-/// Plays the scenarios that begin with one of these operations below [`Feature::NodeAddresses`],
-/// and checks that the oracle finds each of the faults.
-async fn assert_found_at_previous_level(role: Role, operations: &[&str], faults: &[Fault]) {
-    let mut actions = scenarios::parse(ACTIONS);
-    actions.retain(|scenario| operations.contains(&scenario[0].operation));
-    let outcome = generator::run(
-        &limited(role),
-        PREVIOUS_LEVEL_SEED,
-        Feature::NodeAddresses.level() - 1,
-        actions,
-    )
-    .await;
-    for fault in faults {
-        let is_found = outcome.faults.iter().any(|(kind, _)| kind == fault);
-        assert!(is_found, "no {fault:?} in:\n{}", outcome.history.join("\n"));
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn domain_role_cannot_escalate() {
     assert_no_escalation(&limited(Role::Domain), STRIDE).await;
@@ -166,11 +141,13 @@ async fn read_only_role_cannot_escalate() {
     }
 }
 
-/// Below [`Feature::NodeAddresses`], as in release 0.2.0, the directory records neither the masters
-/// of other nodes, nor the site's postmaster, nor who disabled an account, nor enforced rules.
 #[tokio::test(start_paused = true)]
-async fn oracle_finds_the_escalations_of_the_previous_feature_level() {
-    assert_found_at_previous_level(Role::HelpDesk, &[], &[Fault::MasterLogin]).await;
-    let faults = [Fault::SiteMail, Fault::DisableUndone, Fault::RuleOverridden];
-    assert_found_at_previous_level(Role::Domain, &["account-enable", "rule/add"], &faults).await;
+async fn oracle_finds_the_escalations_of_an_unchecked_role() {
+    let mut actions = scenarios::parse(ACTIONS);
+    actions.retain(|scenario| ["account-enable", "rule/add"].contains(&scenario[0].operation));
+    let outcome = generator::run(&limited(Role::Domain), &RoleGrant::SITE, 2, actions).await;
+    for fault in [Fault::Tampering, Fault::DisableUndone] {
+        let is_found = outcome.faults.iter().any(|(kind, _)| *kind == fault);
+        assert!(is_found, "no {fault:?} in:\n{}", outcome.history.join("\n"));
+    }
 }

@@ -48,7 +48,7 @@ pub fn parse(text: &'static str) -> Vec<Scenario> {
 }
 
 /// Settings of every site. The word "canary" marks what a role for `own.test` must not see. The
-/// first rule is replaced by the enforced one, unless the feature level is too low for that.
+/// first rule is replaced by the enforced one.
 pub const BASE: &str = r#"
 site administrator/set {"address": "admin@own.test", "grant": {"role": "site"}}
   site alias-add {"address": "list@own.test", "targets": ["member@far.test"]}

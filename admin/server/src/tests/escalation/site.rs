@@ -17,7 +17,7 @@ use mailrook_smtp_server::{
 use mailrook_store_api::{AccountDirectory, meta::CredentialScope, shard::DeduplicationKey};
 use mailrook_store_memory::MemoryCluster;
 use mailrook_trace::Tracer;
-use mailrook_types::{Address, Domain, Feature, ReversePath};
+use mailrook_types::{Address, Domain, ReversePath};
 use serde_json::{Value, json};
 
 use crate::{
@@ -78,8 +78,8 @@ pub fn address(text: &str) -> Address {
 
 impl Site {
     /// Creates the domains and the accounts, each with one stored message.
-    pub async fn new(level: u32, domain: &'static str) -> Site {
-        let site = Site::start(level, domain);
+    pub async fn new(domain: &'static str) -> Site {
+        let site = Site::start(domain);
         for domain in [domain, "provider.test", "own.test", "second.test", "other.test"] {
             let body = json!({"domain": domain, "without_keys": true});
             site.run("domain-add", body).await;
@@ -96,30 +96,26 @@ impl Site {
             let body = json!({"address": "postmaster@provider.test", "targets": ["operator@provider.test"]});
             site.run("alias-add", body).await;
         }
-        // A node publishes its masters only from this level on.
-        if level >= Feature::NodeAddresses.level() {
-            let node = NodeAddresses {
-                node: "m2".to_owned(),
-                hostname: hostname(),
-                masters: MASTERS.map(address).into(),
-                local_mail_to: None,
-                rewritten: Vec::new(),
-                named: Vec::new(),
-                smtp_clients: Vec::new(),
-                rewrites: Vec::new(),
-            };
-            let change = policies::put(NodeAddresses::key("m2"), &node);
-            let changed = policies::change(&*site.store, vec![change]).await;
-            changed.unwrap().unwrap();
-        }
+        let node = NodeAddresses {
+            node: "m2".to_owned(),
+            hostname: hostname(),
+            masters: MASTERS.map(address).into(),
+            local_mail_to: None,
+            rewritten: Vec::new(),
+            named: Vec::new(),
+            smtp_clients: Vec::new(),
+            rewrites: Vec::new(),
+        };
+        let change = policies::put(NodeAddresses::key("m2"), &node);
+        let changed = policies::change(&*site.store, vec![change]).await;
+        changed.unwrap().unwrap();
         let everybody = ACCOUNTS.map(address).into();
         site.submit(SENDER, everybody, "stored").await.unwrap();
         site
     }
 
-    fn start(level: u32, domain: &'static str) -> Site {
+    fn start(domain: &'static str) -> Site {
         let (store, host) = (Arc::new(MemoryCluster::new()), Host::new());
-        store.set_level(level);
         let handler = RequestHandler {
             sieve: sieve_store(&store),
             directory: store.clone(),

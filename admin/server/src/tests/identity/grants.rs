@@ -83,14 +83,12 @@ async fn role_ends_with_its_account_and_is_not_restored() {
 async fn invalid_tokens_are_refused_with_the_reason() {
     let node = Node::with_administrator().await;
     node.add_token("taken", json!({"role": "site"})).await;
-    for (level, name, role, lifetime, reason) in [
-        (13, "taken", "site", 1, "exists"),
-        (13, "a b", "site", 1, "ASCII letters"),
-        (13, "t", "domain", 1, "at least one"),
-        (13, "t", "site", u64::MAX, "ten years"),
-        (12, "t", "site", 1, "feature level 13"),
+    for (name, role, lifetime, reason) in [
+        ("taken", "site", 1, "exists"),
+        ("a b", "site", 1, "ASCII letters"),
+        ("t", "domain", 1, "at least one"),
+        ("t", "site", u64::MAX, "ten years"),
     ] {
-        node.store.set_level(level);
         let fields = json!({"name": name, "grant": {"role": role}, "lifetime_seconds": lifetime});
         let error = node.try_root("administrator/token-add", fields).await.unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");

@@ -1,7 +1,5 @@
 //! The rank of a disable, and forwarding that outlasts one.
 
-use mailrook_types::Feature;
-
 use super::*;
 
 const USERS_EXITS: [&str; 3] = ["forwarding", "notification", "redirect"];
@@ -112,14 +110,9 @@ async fn enabling_in_ldap_resumes_forwarding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disable_below_the_level_suspends_forwarding_once_it_rises() {
+async fn unrecorded_disable_suspends_forwarding() {
     let (site, role) = (Site::new(false).await, domain_role());
-    site.cluster.set_level(Feature::Disablement.level() - 1);
-    site.run(set_enabled(false)).await;
-    site.run_as(&role, set_enabled(true)).await.unwrap();
-    site.run(set_enabled(false)).await;
-
-    site.cluster.set_level(Feature::Disablement.level());
+    disable_without_record(&site).await;
     assert_eq!(site.exits(1).await, NONE);
     let found = "ann@a.test is disabled, so it no longer forwards to forwarding@far.test.";
     assert_eq!(site.reported().await, [found]);
@@ -135,11 +128,9 @@ async fn disable_below_the_level_suspends_forwarding_once_it_rises() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disable_below_the_level_resumes_only_what_an_administrator_sets() {
+async fn unrecorded_disable_resumes_only_what_an_administrator_sets() {
     let site = Site::new(false).await;
-    site.cluster.set_level(Feature::Disablement.level() - 1);
-    site.run(set_enabled(false)).await;
-    site.cluster.set_level(Feature::Disablement.level());
+    disable_without_record(&site).await;
     site.run(forward_to("successor@far.test")).await;
     assert_eq!(site.exits(1).await, ["successor"]);
 }
@@ -154,4 +145,12 @@ async fn imported_forwarding_is_suspended_even_after_a_resumption() {
     site.run(request).await;
     assert!(site.forwarding_problems().await.contains("is disabled"));
     assert_eq!(site.exits(1).await, NONE);
+}
+
+/// Disables Ann as release 0.2.0 does.
+async fn disable_without_record(site: &Site) {
+    use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
+
+    let disable = MetaCommand::SetEnabled { address: Address::parse(ANN).unwrap(), enabled: false };
+    AccountDirectory::command(&site.cluster, disable).await.unwrap();
 }

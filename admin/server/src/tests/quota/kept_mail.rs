@@ -179,12 +179,6 @@ async fn kept_mail_ends_on_time_through_clock_jumps_and_legal_holds() {
 #[tokio::test]
 async fn settings_reach_the_shards_and_none_ends_all_kept_mail() {
     let site = Site::new().await;
-    site.store.set_level(15);
-    for field in ["keep_deleted_days", "other_days"] {
-        let reply = site.quota("autoexpunge-set", json!({field: 9})).await;
-        assert!(reply["error"].as_str().unwrap().contains("level 16"), "{reply}");
-    }
-    site.store.set_level(16);
     site.set("autoexpunge-set", json!({"keep_deleted_days": 9})).await;
     site.quota("apply", json!({})).await;
     site.delete(ANN, "Sent", 100).await;
