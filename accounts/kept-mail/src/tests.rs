@@ -10,8 +10,8 @@ use mailrook_store_api::{
     AppendRequest, DirectoryCalls, PreparedMessage,
     meta::{MetaCommand, NewAccount, PolicyKey, meta_command},
     shard::{
-        AccountAdminOperation, AccountOperation, AclGrantee, KEPT_MAILBOX_ID, MailboxRef,
-        NewMailbox, QuotaLimit, RetentionOperation, account_operation,
+        AccountAdminOperation, AccountOperation, AclGrantee, CommandRefusal, KEPT_MAILBOX_ID,
+        MailboxRef, NewMailbox, QuotaLimit, RetentionOperation, account_operation,
     },
 };
 use mailrook_store_memory::MemoryCluster;
@@ -382,4 +382,14 @@ async fn unusable_destinations_are_replaced() {
     .await;
     assert_eq!(rig.restore_all().await, [3, 0, 0, 0]);
     assert_eq!(rig.filled().await, "Drafts:1 Shared_/Plans:1 _Up___:1");
+}
+
+#[tokio::test]
+async fn refused_purge_step_is_no_completion() {
+    let rig = Rig::new().await;
+    rig.add_and_delete("INBOX", &["m"; 300].join(" ")).await;
+    rig.cluster.refuse_next_operation(CommandRefusal::StaleOperation);
+    let error = complete_purge(rig.store(), rig.owner.id).await.unwrap_err();
+    assert!(error.to_string().contains("cannot complete"), "{error}");
+    complete_purge(rig.store(), rig.owner.id).await.unwrap();
 }

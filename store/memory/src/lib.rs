@@ -94,6 +94,7 @@ struct State {
     meta: Mutex<MemoryStore>,
     loses_answers: AtomicBool,
     limits_uploads: AtomicBool,
+    refusal: Mutex<Option<CommandRefusal>>,
     loses_notices: AtomicBool,
     detail_format: Mutex<DetailFormat>,
     level: AtomicU32,
@@ -123,6 +124,7 @@ impl MemoryCluster {
             meta: Mutex::default(),
             loses_answers: AtomicBool::new(false),
             limits_uploads: AtomicBool::new(false),
+            refusal: Mutex::default(),
             loses_notices: AtomicBool::new(false),
             detail_format: Mutex::default(),
             level: AtomicU32::new(u32::MAX),
@@ -160,6 +162,11 @@ impl MemoryCluster {
     pub fn connect_with_search_index(&self, search_index: SearchIndex) -> MemoryCluster {
         let client = StoreClientId(self.0.clients.fetch_add(1, Ordering::Relaxed));
         MemoryCluster(Arc::clone(&self.0), Process::new(client, search_index))
+    }
+
+    /// Makes the next [`Mailstore::execute_operation`] return this refusal.
+    pub fn refuse_next_operation(&self, refusal: CommandRefusal) {
+        *self.0.refusal.lock() = Some(refusal);
     }
 
     /// Makes [`Mailstore::leads_account`] false.
@@ -614,7 +621,11 @@ impl Mailstore for MemoryCluster {
         account: AccountId,
         change: AccountOperation,
     ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
-        async move { self.change_now(sequence, account, change) }.boxed()
+        async move {
+            let refusal = self.0.refusal.lock().take();
+            refusal.map_or_else(|| self.change_now(sequence, account, change), |it| Ok(Err(it)))
+        }
+        .boxed()
     }
 
     fn append<'a>(

@@ -174,7 +174,7 @@ pub async fn apply_retention(
 /// purges a little, so this sends empty ones.
 ///
 /// # Errors
-/// Fails if the shard is unavailable, or if that takes too long.
+/// Fails if the shard is unavailable or refuses, or if that takes too long.
 pub async fn complete_purge(
     mailstore: &dyn Mailstore,
     account: AccountId,
@@ -186,8 +186,14 @@ pub async fn complete_purge(
     let mut sequence = mailstore.open_operation_sequence().await?;
     for _ in 0..PURGE_STEPS_MAX {
         let step = mailstore.write_account(&mut sequence, account, retention_call::end(Vec::new()));
-        if step.await?.is_err() || !is_purging().await? {
-            return Ok(());
+        match step.await? {
+            Ok(_) if is_purging().await? => {}
+            Ok(_) | Err(CommandRefusal::NoSuchAccount) => return Ok(()),
+            Err(refusal) => {
+                return Err(StoreError::Unavailable(format!(
+                    "cannot complete a large deletion: {refusal}"
+                )));
+            }
         }
     }
     Err(StoreError::Unavailable("a large deletion is still in progress; try again".to_owned()))
