@@ -56,52 +56,12 @@ pub enum AdminClientError {
     Unavailable(String),
     /// The server refused the request or its token.
     #[error("{0}")]
-    Refused(ServerRefusal),
-}
-
-/// Refusal of a request by the server.
-#[derive(Debug, Error)]
-#[error("{text}")]
-pub struct ServerRefusal {
-    /// Part of the request that the server does not know, if that is the reason.
-    pub unsupported: Option<Unsupported>,
-    /// Explanation for the administrator.
-    pub text: String,
-}
-
-/// Part of a request that an older server does not know.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unsupported {
-    /// A field.
-    Field,
-    /// A command, an operation, or another value of an enumeration.
-    Variant,
-}
-
-impl Unsupported {
-    /// Decodes the text of a refusal. Released servers have no code for this, only serde's words.
-    fn decode(text: &str) -> Option<Unsupported> {
-        let forms =
-            [("unknown field `", Unsupported::Field), ("unknown variant `", Unsupported::Variant)];
-        forms.into_iter().find(|(words, _)| text.contains(words)).map(|(_, part)| part)
-    }
-}
-
-impl AdminClientError {
-    /// Creates a refusal that does not depend on the server's version.
-    pub fn refused(text: String) -> AdminClientError {
-        AdminClientError::Refused(ServerRefusal { unsupported: None, text })
-    }
-
-    /// True if the server refused the request because it does not know this part of it.
-    pub fn is_unsupported(&self, part: Unsupported) -> bool {
-        matches!(self, AdminClientError::Refused(refusal) if refusal.unsupported == Some(part))
-    }
+    Refused(String),
 }
 
 impl From<UnexpectedReply> for AdminClientError {
     fn from(error: UnexpectedReply) -> AdminClientError {
-        AdminClientError::refused(format!("{error}; is the server running a different version?"))
+        AdminClientError::Refused(format!("{error}; is the server running a different version?"))
     }
 }
 
@@ -215,7 +175,7 @@ impl AdminClient {
     fn unparsable(&self, error: &serde_json::Error) -> AdminClientError {
         match self.endpoint {
             Endpoint::Remote(_) if !error.is_data() => self.other_service(StatusCode::OK),
-            _ => AdminClientError::refused(format!(
+            _ => AdminClientError::Refused(format!(
                 "cannot parse the server's response ({error}); is the server running a different version?"
             )),
         }
@@ -256,24 +216,18 @@ impl AdminClient {
             | StatusCode::BAD_GATEWAY
             | StatusCode::SERVICE_UNAVAILABLE
             | StatusCode::GATEWAY_TIMEOUT => AdminClientError::Unavailable(text),
-            StatusCode::PAYLOAD_TOO_LARGE => AdminClientError::refused(text),
+            StatusCode::PAYLOAD_TOO_LARGE => AdminClientError::Refused(text),
             _ if is_foreign => self.other_service(status),
             StatusCode::UNAUTHORIZED => {
-                AdminClientError::refused(format!("the server rejected the token: {text}"))
+                AdminClientError::Refused(format!("the server rejected the token: {text}"))
             }
-            StatusCode::BAD_REQUEST => {
-                let unsupported = Unsupported::decode(&text);
-                // Requests are typed, so only another release can lack one of their fields.
-                let text = match unsupported {
-                    Some(Unsupported::Field) => format!(
-                        "{text}; the server seems to run an older version: upgrade it, or use the \
-                         `mailrook` program of its version"
-                    ),
-                    _ => text,
-                };
-                AdminClientError::Refused(ServerRefusal { unsupported, text })
+            StatusCode::BAD_REQUEST if names_unknown_part(&text) => {
+                AdminClientError::Refused(format!(
+                    "{text}; the server seems to run an older version: upgrade it, or use the \
+                     `mailrook` program of its version"
+                ))
             }
-            _ => AdminClientError::refused(text),
+            _ => AdminClientError::Refused(text),
         }
     }
 
@@ -314,12 +268,17 @@ async fn send_to_socket(
     response.map_err(|error| error.to_string())
 }
 
+/// True if serde has rejected a field or variant. Requests are typed, so only another release does.
+fn names_unknown_part(refusal: &str) -> bool {
+    refusal.contains("unknown field `") || refusal.contains("unknown variant `")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn unknown_field_is_explained_by_the_server_version() {
+    fn unknown_field_or_variant_is_explained_by_the_server_version() {
         let client = AdminClient::new(Path::new("unused.sock"));
         let refusal = |error: &str| {
             let body = serde_json::json!({"error": error}).to_string();
@@ -329,31 +288,7 @@ mod tests {
         let text = refusal("invalid request body: unknown field `name`, expected `address`");
         assert!(text.contains("`name`"), "{text}");
         assert!(text.contains("older version"), "{text}");
+        assert!(refusal("unknown variant `lease`, expected `begin`").contains("older version"));
         assert_eq!(refusal("invalid quota"), "invalid quota");
-    }
-
-    #[test]
-    fn refusals_of_released_servers_name_the_unsupported_part() {
-        let client = AdminClient::new(Path::new("unused.sock"));
-        for (status, golden, part) in [
-            (
-                400,
-                "invalid request body: unknown field `content`, expected `hash`",
-                Some(Unsupported::Field),
-            ),
-            (
-                400,
-                "invalid request body: unknown variant `find-restored`, expected `begin`",
-                Some(Unsupported::Variant),
-            ),
-            (400, "invalid request body: missing field `user`", None),
-            (403, "no access to the mailbox \"unknown variant `x`\"", None),
-        ] {
-            let body = serde_json::json!({"error": golden}).to_string();
-            let error = client.failure(StatusCode::from_u16(status).unwrap(), body.as_bytes());
-            for other in [Unsupported::Field, Unsupported::Variant] {
-                assert_eq!(error.is_unsupported(other), part == Some(other), "{golden}");
-            }
-        }
     }
 }

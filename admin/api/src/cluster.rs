@@ -203,10 +203,6 @@ impl ClusterStatus {
 
     /// Describes the under-replicated shards, one line per reason.
     pub fn few_copies_in_words(&self) -> Vec<String> {
-        // Older servers send one description per shard instead.
-        if self.few_copies.is_empty() {
-            return self.under_replicated.clone();
-        }
         let line = |few: &MissingReplicas| {
             let shards: Vec<ShardId> = few.shards.iter().copied().map(ShardId).collect();
             let (have, want, why) = (few.have, few.want, &few.why);
@@ -229,7 +225,7 @@ pub struct MissingReplicas {
     pub want: usize,
     /// Human-readable reason.
     pub why: String,
-    /// Steps for the operator, or a statement that none is needed; older servers omit it.
+    /// Steps for the operator, or a statement that none is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }

@@ -1164,8 +1164,7 @@ operations! {
         NodeDrain {
             name: String,
             draining: bool,
-            /// Drains only the clients, and keeps the replicas on the node. Omitted when false, because
-            /// older servers refuse unknown fields.
+            /// Drains only the clients, and keeps the replicas on the node.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             keep_copies: bool,
             /// Time after which the remaining sessions are closed; `None` leaves them open.

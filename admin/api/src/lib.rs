@@ -96,7 +96,7 @@ pub use backup::{
 };
 pub use bayes::{BayesClassification, BayesStatistics, BayesTrainingMessage};
 pub use catch_up::ReplicaCatchUp;
-pub use client::{AdminClient, AdminClientError, ServerRefusal, Unsupported};
+pub use client::{AdminClient, AdminClientError};
 pub use cluster::{
     AUTO_REBALANCE_BYTES_PER_SECOND, AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus,
     ClusterCaStatus, ClusterNodeStatus, ClusterStatus, LinkFault, LocalClusterView,

@@ -8,7 +8,7 @@ use mailrook_types::Domain;
 
 use super::{
     CliError, Context,
-    account::{all, passwords},
+    account::passwords,
     output::{bound, counted, human_bytes, table},
     quota::{effective, for_each_account},
 };
@@ -35,20 +35,7 @@ pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError>
         None => QuotaRequest::usage(domain, None, None, None),
     };
     let mut accounts = Vec::new();
-    match for_each_account(context, first, |listed| accounts.push(listed)) {
-        // A server of an older release, which has not been restarted yet, lists no usage.
-        Err(CliError::Refused(why)) if accounts.is_empty() && arguments.search.is_none() => {
-            let without_usage = |account| AccountWithUsage {
-                account,
-                usage: None,
-                used_percent: None,
-                usage_error: Some(why.clone()),
-            };
-            let plain = all(arguments.domain.clone(), context)?;
-            accounts.extend(plain.into_iter().map(without_usage));
-        }
-        result => result?,
-    }
+    for_each_account(context, first, |listed| accounts.push(listed))?;
     let mut errors = accounts.iter().filter_map(|of| of.usage_error.as_ref());
     if let Some(first) = errors.next() {
         let unknown = counted(errors.count() as u64 + 1, "account", "accounts");

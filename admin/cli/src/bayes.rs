@@ -10,7 +10,6 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
     AdminClient, AdminRequest, BayesClassification, BayesStatistics, BayesTrainingMessage, Pages,
-    Unsupported,
 };
 use mailrook_filter_tokens::MessageTokens;
 use mailrook_migrate_formats::mbox::AmbiguousFrom;
@@ -321,18 +320,11 @@ async fn send(
     client: &AdminClient,
     user: &Option<Address>,
     label: Option<TrainingLabel>,
-    mut messages: Vec<BayesTrainingMessage>,
+    messages: Vec<BayesTrainingMessage>,
     sum: &mut TrainingResult,
 ) -> Result<(), CliError> {
-    let call = |messages| AdminRequest::bayes_learn(user.clone(), label, messages);
-    let (learnt, read, _) = match client.send(call(messages.clone())).await {
-        // Version 0.3.0 takes only tokens.
-        Err(error) if error.is_unsupported(Unsupported::Field) => {
-            messages.iter_mut().for_each(|one| one.content = None);
-            client.send(call(messages)).await?
-        }
-        reply => reply?,
-    };
+    let (learnt, read, _) =
+        client.send(AdminRequest::bayes_learn(user.clone(), label, messages)).await?;
     sum.read += read;
     sum.learnt += learnt;
     Ok(())

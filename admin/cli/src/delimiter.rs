@@ -32,11 +32,8 @@ pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Asks the server for its delimiters. A server that is too old for the request has the default.
+/// Asks the server for its delimiters.
 pub async fn fetch(client: AdminClient) -> Result<RecipientDelimiters, CliError> {
-    match client.send(AdminRequest::delimiter_show()).await.map_err(CliError::from) {
-        Ok(text) => RecipientDelimiters::parse(&text).map_err(CliError::Refused),
-        Err(CliError::Refused(_)) => Ok(RecipientDelimiters::default()),
-        Err(error) => Err(error),
-    }
+    let text = client.send(AdminRequest::delimiter_show()).await?;
+    RecipientDelimiters::parse(&text).map_err(CliError::Refused)
 }

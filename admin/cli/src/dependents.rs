@@ -220,7 +220,7 @@ fn fetch_settings(
 ) -> Result<DependentSettings, CliError> {
     match context.send(call) {
         Ok(settings) => Ok(settings),
-        // The name is unknown, which the command reports, or the server is of an older release.
+        // The name is unknown, which the command reports.
         Err(CliError::Refused(_)) => Ok(DependentSettings::default()),
         Err(error) => Err(error),
     }

@@ -260,7 +260,7 @@ mod tests {
         assert!(begun.elapsed() <= SILENCE_MAX + RETRY_EVERY);
         // A refusal is permanent, so it is not retried.
         let begun = Instant::now();
-        let look = async |_: &[u64]| Err(AdminClientError::refused("no".to_owned()));
+        let look = async |_: &[u64]| Err(AdminClientError::Refused("no".to_owned()));
         let error = until_settled(look, &asked(1..2), false).await.unwrap_err();
         assert_eq!((error.to_string().as_str(), begun.elapsed()), ("no", Duration::ZERO));
     }

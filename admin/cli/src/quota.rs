@@ -185,18 +185,7 @@ fn set_for_account(
     messages: Option<LimitSetting>,
 ) -> Result<(), CliError> {
     let (before, ..) = context.send(AdminRequest::account_show(address.clone()))?;
-    let stored = |setting: LimitSetting| match setting {
-        // A server of an older release has no defaults, and would take this for a limit.
-        LimitSetting::Unlimited if before.effective_quota.is_none() => None,
-        setting => setting.to_stored(),
-    };
-    // Such a server also resets an omitted limit. From 0.3.0 it is kept, even if it has just changed.
-    let sent = |setting: Option<LimitSetting>, current: Option<u64>| match setting {
-        Some(setting) => Some(stored(setting)),
-        None => before.effective_quota.is_none().then_some(current),
-    };
-    let quota_bytes = sent(size, before.quota_bytes);
-    let quota_messages = sent(messages, before.quota_messages);
+    let [quota_bytes, quota_messages] = [size, messages].map(|it| it.map(LimitSetting::to_stored));
     let account =
         context.send(AdminRequest::account_quota(address, quota_bytes, quota_messages))?;
     let changed = effective(&account) != effective(&before);

@@ -224,9 +224,7 @@ fn judge_disk(notes: &mut FindingsBuilder, status: &ServerStatus) {
     if free < reserve || status.node["disk_full"].as_bool() == Some(true) {
         let until = match number("disk_resume_bytes") {
             Some(resume) if free < resume => format!("{} MB are free", resume.div_ceil(1_000_000)),
-            Some(_) => "a blocked write succeeds; a disk quota may be exceeded".to_owned(),
-            // Servers before 0.4.0 do not report the threshold.
-            None => "more space is free".to_owned(),
+            _ => "a blocked write succeeds; a disk quota may be exceeded".to_owned(),
         };
         notes.add(
             Severity::Broken,
@@ -556,6 +554,7 @@ mod tests {
         let mut cluster: ClusterStatus = serde_json::from_value(json!({
             "copies": 3, "heal_after_ms": 1, "feature_level": 7, "groups": [], "healing": [], "losing": [],
             "under_replicated": ["shard 1 has 2 of 3 replicas: n3 is away"],
+            "few_copies": [{"shards": [1], "have": 2, "want": 3, "why": "n3 is away"}],
             "nodes": [
                 {"id": 1, "name": "n1", "address": "", "zone": "", "state": "active", "reachable": true, "disk_full": false,
                  "copies": 1, "leads": 1, "lag": 0, "clock_ahead_ms": -9000},

@@ -325,7 +325,7 @@ impl Server {
         let request: AdminRequest = serde_json::from_value(request).unwrap();
         match self.client.call(&request).await {
             Ok(reply) => reply_schemas::checked_json(&request, &reply),
-            Err(AdminClientError::Refused(refusal)) => json!({ "refused": refusal.text }),
+            Err(AdminClientError::Refused(refusal)) => json!({ "refused": refusal }),
             Err(AdminClientError::Unavailable(text)) => json!({ "unavailable": text }),
             Err(other) => panic!("{other}"),
         }

@@ -1,6 +1,6 @@
 //! Site settings that a setup chooses. They go to the directory, so that all nodes have them.
 
-use mailrook_admin_api::{AdminClient, AdminClientError, SettingsRequest};
+use mailrook_admin_api::{AdminClient, SettingsRequest};
 use mailrook_admin_cli::CliError;
 use mailrook_config::{Config, ConfigSource, SiteSettings};
 
@@ -17,18 +17,14 @@ const NO_SELF_ENROLMENT: &str = "admin_self_enrolment = false\n";
 
 impl Setup<'_> {
     /// Adds the chosen settings, and returns the effective configuration. They go to the file if
-    /// that would override the directory, or if the feature level is too low.
+    /// that would override the directory.
     pub(crate) fn add_site_settings(
         &self,
         client: &AdminClient,
         planned: &PlannedConfiguration,
         starter: ServerStarter,
     ) -> Result<Config, CliError> {
-        let export = match self.runtime.block_on(client.send(SettingsRequest::export())) {
-            // A server that still runs the previous version.
-            Err(AdminClientError::Refused(why)) if why.unsupported.is_some() => Default::default(),
-            export => export?,
-        };
+        let export = self.runtime.block_on(client.send(SettingsRequest::export()))?;
         let revealed = export.values.iter().map(|(name, it)| (name.clone(), it.reveal().into()));
         let mut site = SiteSettings::from_iter(revealed);
         let source = ConfigSource::load(&self.path)?;
@@ -52,13 +48,8 @@ impl Setup<'_> {
             let changed = extended(&site, &add(""))?;
             let replace =
                 SettingsRequest::replace(export.revision, changed.iter().collect(), false);
-            match self.runtime.block_on(client.send(replace)) {
-                Ok(_) => (site, is_stored) = (changed, true),
-                Err(AdminClientError::Refused(why)) if site.is_empty() => self
-                    .output
-                    .warn(&format!("the new settings are only in this node's file: {why}")),
-                Err(error) => return Err(error.into()),
-            }
+            self.runtime.block_on(client.send(replace))?;
+            (site, is_stored) = (changed, true);
         }
         if !is_stored {
             let mut file = PlannedConfiguration::kept(&self.path, config);

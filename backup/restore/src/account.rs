@@ -58,7 +58,7 @@ pub(super) struct AccountRestore<'a> {
     pub(super) server: &'a AdminConnection,
     pub(super) recreated: &'a Recreated<'a>,
     pub(super) observer: &'a dyn RestoreObserver,
-    /// Holder of the lease; `None` in a dry run, and with a server of version 0.4.0.
+    /// Holder of the lease; `None` in a dry run.
     pub(super) monitor: Option<&'a RestoreMonitor>,
 }
 
@@ -196,9 +196,6 @@ impl<'a> AccountRestore<'a> {
     ) -> Result<AccountReport, RestoreError> {
         self.observer.progress(&format!("{}: reading the backup", record.address));
         let is_staged = destination.is_none() && !self.dry_run;
-        if is_staged {
-            self.recreated.check_server(Object::Account(record))?;
-        }
         let is_recreated = self.recreates(record, destination)?;
         let is_in_place = self.into_folder.is_none() && self.is_own(record, destination)?;
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use mailrook_admin_api::{
     AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, NamespaceRequest, Pages,
-    ScriptOwner, Unsupported,
+    ScriptOwner,
 };
 use mailrook_namespaces::NamespaceLayout;
 use mailrook_types::{Address, MailboxName};
@@ -31,19 +31,6 @@ impl AdminConnection {
     /// Sends a request whose reply does not matter.
     pub(super) fn execute(&self, request: &AdminRequest) -> Result<(), RestoreError> {
         block_on(self.client.call(request)).map(drop)
-    }
-
-    /// Like [`AdminConnection::send`], but returns `None` if the server is too old to know the call.
-    pub(super) fn send_if_supported<T>(
-        &self,
-        call: AdminCall<T>,
-    ) -> Result<Option<T>, RestoreError> {
-        block_on(async {
-            match self.client.send(call).await {
-                Err(error) if error.is_unsupported(Unsupported::Variant) => Ok(None),
-                result => result.map(Some),
-            }
-        })
     }
 
     /// Fetches the next page of a list; `None` after the last page.
@@ -79,11 +66,7 @@ impl AdminConnection {
         user: &Address,
         name: &MailboxName,
     ) -> Result<(), RestoreError> {
-        let settings = match self.send(NamespaceRequest::list()) {
-            // The server or its feature level has no namespaces.
-            Err(RestoreError::Refused(_)) => return Ok(()),
-            reply => reply?.namespaces,
-        };
+        let settings = self.send(NamespaceRequest::list())?.namespaces;
         let scopes = [
             ScriptOwner::Account(user.clone()),
             ScriptOwner::Domain(user.domain.clone()),

@@ -61,7 +61,7 @@ impl MessageBatch {
         batch
     }
 
-    /// Starts a batch of kept mail. A server of version 0.4.0 cannot decode it, and so refuses it.
+    /// Starts a batch of kept mail.
     pub(super) fn for_kept(user: &Address, target: MailboxRef) -> MessageBatch {
         MessageBatch {
             kept: Some(target),

@@ -57,10 +57,7 @@ impl MailTransfer<'_, '_> {
             let digests = some.iter().map(digest).collect();
             let call = restore_calls::find_damaged(self.target.address.clone(), digests);
             self.target.check_lease()?;
-            // Up to version 0.3.0, servers cannot repair. Missing mail is still restored.
-            let Some(found) = self.target.server.send_if_supported(call)? else {
-                break;
-            };
+            let found = self.target.server.send(call)?;
             damaged.extend(some.iter().copied().filter(|of| found.contains(&digest(of))));
         }
         Ok(damaged)

@@ -119,11 +119,9 @@ impl<'a> Counterparts<'a> {
         let known: HashSet<Address> =
             known.iter().flatten().map(|of| self.normalized(of)).collect();
         let call = restore_calls::recipients(address.clone(), address.clone());
-        Ok(match self.restore.server.send_if_supported(call)? {
-            Some(now) if now.is_empty() && had_any => Recipients::Gone,
-            Some(now) if now.iter().all(|to| known.contains(&self.normalized(to))) => {
-                Recipients::Known
-            }
+        Ok(match self.restore.server.send(call)? {
+            now if now.is_empty() && had_any => Recipients::Gone,
+            now if now.iter().all(|to| known.contains(&self.normalized(to))) => Recipients::Known,
             _ => Recipients::New,
         })
     }

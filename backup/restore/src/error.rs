@@ -79,7 +79,7 @@ impl From<BackupError> for RestoreError {
 impl From<AdminClientError> for RestoreError {
     fn from(error: AdminClientError) -> RestoreError {
         match error {
-            AdminClientError::Refused(refusal) => RestoreError::Refused(refusal.text),
+            AdminClientError::Refused(refusal) => RestoreError::Refused(refusal),
             AdminClientError::Unreachable { .. } | AdminClientError::Unavailable(_) => {
                 RestoreError::Unavailable(error.to_string())
             }

@@ -41,12 +41,11 @@ pub(super) struct RestoreLease {
 }
 
 impl RestoreLease {
-    /// Waits for the lease, and tells `warn` if that takes time. Returns `None` if the server is of
-    /// version 0.4.0 or older, which has no lease for commands.
+    /// Waits for the lease, and tells `warn` if that takes time.
     pub(super) fn acquire(
         server: &AdminConnection,
         warn: &dyn Fn(&str),
-    ) -> Result<Option<RestoreLease>, RestoreError> {
+    ) -> Result<RestoreLease, RestoreError> {
         let machine = match machine_id() {
             Some(id) => id,
             None => format!("{:016x}", getrandom::u64().map_err(failed)?),
@@ -54,12 +53,9 @@ impl RestoreLease {
         let (own, mut has_waited) = (format!("{machine}-{}", process::id()), false);
         loop {
             let began = Instant::now();
-            let Some(holder) = server.send_if_supported(update(&own, false))? else {
-                return Ok(None);
-            };
-            match holder {
+            match server.send(update(&own, false))? {
                 Some(holder) if holder == own => {
-                    return Ok(Some(RestoreLease::hold(server.clone(), own, began, has_waited)));
+                    return Ok(RestoreLease::hold(server.clone(), own, began, has_waited));
                 }
                 Some(holder) if has_exited(&holder, &machine) => {
                     server.send(update(&holder, true))?;

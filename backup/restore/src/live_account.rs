@@ -30,7 +30,7 @@ pub(super) struct LiveAccount<'c> {
     /// The account's address, or a staging address while a removed account is being restored.
     pub(super) address: Address,
     pub(super) mailboxes: BTreeSet<String>,
-    /// Holder of the lease; `None` in a dry run, and with a server of version 0.4.0.
+    /// Holder of the lease; `None` in a dry run.
     pub(super) monitor: Option<&'c RestoreMonitor>,
 }
 
@@ -73,7 +73,7 @@ impl<'c> LiveAccount<'c> {
             second_factor: past_second_factor(directory, record)?,
         })?;
         let defer = restore_calls::defer(account.address.clone(), record.address.clone());
-        server.send_if_supported(defer)?;
+        server.send(defer)?;
         account.list_mailboxes()?;
         Ok(account)
     }
@@ -86,7 +86,6 @@ impl<'c> LiveAccount<'c> {
         observer: &dyn RestoreObserver,
     ) -> Result<(), RestoreError> {
         let address = || self.address.clone();
-        // Both limits are sent, because an older server resets an omitted one.
         let (bytes, messages) = (Some(record.quota_storage_bytes), Some(record.quota_messages));
         self.server.send(AdminRequest::account_quota(address(), bytes, messages))?;
         self.step(RestoreStep::MarkRestored { origin: origin(record) })?;

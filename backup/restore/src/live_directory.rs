@@ -117,7 +117,11 @@ impl LiveDirectory {
             return Ok(Some(account.user.clone()));
         }
         let address = &record.address;
-        let id = server.send(restore_calls::find_restored(address.clone(), origin(record)))?;
+        let id = match server.send(restore_calls::find_restored(address.clone(), origin(record))) {
+            // Callers take a refusal to mean that the address has another owner.
+            Err(RestoreError::Refused(why)) => return Err(RestoreError::Failed(why)),
+            id => id?,
+        };
         if let Some(account) = id.and_then(|id| self.account_by_id(&id))
             && account.user != staging_address(record)?
         {

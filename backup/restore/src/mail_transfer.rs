@@ -233,14 +233,6 @@ impl MailTransfer<'_, '_> {
         } else {
             false
         };
-        // Up to version 0.3.0, the server lets the mailbox inherit its parent's ACL.
-        if is_gone && !self.is_staged && !self.target.shares(&unfinished)?.0.is_empty() {
-            self.target.step(RestoreStep::Discard { mailbox: unfinished })?;
-            return Err(RestoreError::Refused(format!(
-                "{name} would inherit the shares of its parent: run the restore again, on an \
-                 upgraded node"
-            )));
-        }
         let new_batch = || MessageBatch::new(&self.target.address, &unfinished);
         let (renumbered, lost) = self.send(info, &new_batch, missing)?;
         result.lost = lost.len();

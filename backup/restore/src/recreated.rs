@@ -12,7 +12,7 @@ use mailrook_types::{Address, Domain};
 
 use super::{
     admin_connection::AdminConnection,
-    error::{RestoreError, failed},
+    error::RestoreError,
     live_directory::{origin, postmaster},
 };
 
@@ -40,15 +40,10 @@ impl<'a> Recreated<'a> {
         self.marked.borrow().contains_key(&object.key())
     }
 
-    /// Fails if the server is too old to recreate the object.
-    pub(super) fn check_server(&self, object: Object<'_>) -> Result<(), RestoreError> {
-        self.mark(object, None)?.map(drop).ok_or_else(old_server)
-    }
-
     /// Marks an object that is about to be created.
     pub(super) fn begin(&self, object: Object<'_>) -> Result<(), RestoreError> {
         if !self.contains(object) {
-            self.mark(object, Some(true))?.ok_or_else(old_server)?;
+            self.mark(object, Some(true))?;
             self.marked.borrow_mut().insert(object.key(), object.subject());
         }
         Ok(())
@@ -56,17 +51,17 @@ impl<'a> Recreated<'a> {
 
     /// Takes over an existing object if an interrupted restore has marked it, and then returns true.
     pub(super) fn resume(&self, object: Object<'_>) -> Result<bool, RestoreError> {
-        let is_marked = self.mark(object, None)? == Some(true);
+        let is_marked = self.mark(object, None)?;
         if is_marked {
             self.marked.borrow_mut().insert(object.key(), object.subject());
         }
         Ok(is_marked)
     }
 
-    /// Reads or sets a mark. Returns `None` if the server keeps no marks, as up to version 0.3.0.
-    fn mark(&self, object: Object<'_>, set: Option<bool>) -> Result<Option<bool>, RestoreError> {
+    /// Reads or sets a mark.
+    fn mark(&self, object: Object<'_>, set: Option<bool>) -> Result<bool, RestoreError> {
         let call = restore_calls::unfinished(object.subject(), object.key(), set);
-        self.server.send_if_supported(call)
+        self.server.send(call)
     }
 
     /// Gives the objects with these keys a setting. Returns [`PolicyState::Missing`] instead if an
@@ -79,7 +74,7 @@ impl<'a> Recreated<'a> {
         setting: RestoredSetting,
     ) -> Result<PolicyState, RestoreError> {
         let call = restore_calls::setting(user.clone(), objects, item, Box::new(setting));
-        self.server.send_if_supported(call)?.ok_or_else(old_server)
+        self.server.send(call)
     }
 
     /// Removes the marks. From then on, the objects keep their settings like any other.
@@ -100,13 +95,6 @@ pub(super) fn state_note(state: PolicyState, what: &str) -> Option<String> {
         PolicyState::Missing => "Removed since the backup, and not restored",
     };
     Some(format!("{verb}: {what}."))
-}
-
-fn old_server() -> RestoreError {
-    failed(
-        "the running server is older than this command, and cannot recreate an account, alias or \
-         domain for it: upgrade and restart the server, or use the `mailrook` of its version",
-    )
 }
 
 impl Object<'_> {

@@ -30,10 +30,10 @@ impl AccountState<'_> {
 }
 
 impl LiveAccount<'_> {
-    /// Reads the marks. A server of version 0.4.0 has none.
+    /// Reads the marks.
     pub(super) fn removed_bodies(&self) -> Result<RemovedBodies, RestoreError> {
         read_pages(|after| {
-            self.server.send_if_supported(restore_calls::list_removed(self.address.clone(), after))
+            self.server.send(restore_calls::list_removed(self.address.clone(), after)).map(Some)
         })
     }
 

@@ -154,16 +154,14 @@ impl SieveTransfer<'_> {
         };
         if vacation != live.vacation && (vacation.enabled || self.is_new) {
             let state = if vacation.enabled { "on" } else { "off" };
-            let set = |force: bool| {
-                let call = AdminRequest::vacation_set(address.clone(), vacation.clone(), force);
-                restore.server.send(call)
-            };
-            self.change_setting(&format!("vacation reply ({state})"), || {
-                // Version 0.3.0 rejects `force`, and needs none for a blank or expired reply.
-                match set(false) {
-                    Err(RestoreError::Refused(_)) => set(true),
-                    result => result,
-                }
+            // The backup's reply is restored even if it is blank or has expired.
+            let (what, force) = (format!("vacation reply ({state})"), true);
+            self.change_setting(&what, || {
+                restore.server.send(AdminRequest::vacation_set(
+                    address.clone(),
+                    vacation.clone(),
+                    force,
+                ))
             })?;
         }
         let (mut forwarding, gone) =

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{BackupRun, BackupStatus};
-use mailrook_control::{PeerCallError, PeerService, call_peer};
+use mailrook_control::{PeerService, call_peer};
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{Call, NodeId, ShardId, calls};
 use serde::{Deserialize, Serialize};
@@ -189,7 +189,7 @@ pub async fn send<T>(
     Ok(call.decoder.decode(response)?)
 }
 
-/// Has the coordinator on `node` archive all logs now, unless its version lacks that request.
+/// Has the coordinator on `node` archive all logs now.
 ///
 /// # Errors
 /// Fails if the node is unreachable or cannot archive.
@@ -198,15 +198,9 @@ pub async fn flush_archive(
     node: NodeId,
 ) -> Result<(), ServiceError> {
     let request = BackupRequest::Flush;
-    flush_outcome(call_peer(network, node, PeerService::Backup, &request, request.timeout()).await)
-}
-
-fn flush_outcome(response: Result<BackupResponse, PeerCallError>) -> Result<(), ServiceError> {
-    match response {
-        // 0.4.0 archives in its next round, or when it stops.
-        Ok(_) | Err(PeerCallError::UnsupportedRequest) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+    let _: BackupResponse =
+        call_peer(network, node, PeerService::Backup, &request, request.timeout()).await?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -216,12 +210,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn flush_at_an_older_coordinator_is_no_failure() {
-        assert!(flush_outcome(Err(PeerCallError::UnsupportedRequest)).is_ok());
-        assert!(flush_outcome(Err(PeerCallError::Unreachable("timeout".to_owned()))).is_err());
-    }
 
     #[test]
     fn requests_keep_the_field_names_of_older_nodes() {

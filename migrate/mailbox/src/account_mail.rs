@@ -86,12 +86,9 @@ impl AccountMail {
         self.call(request::folders()).await
     }
 
-    /// Reads the account's IMAP namespaces; `None` without any, or if the server is too old to tell.
+    /// Reads the account's IMAP namespaces; `None` without any.
     pub async fn layout(&self) -> Result<Option<NamespaceLayout>, MailError> {
-        match self.call(request::layout()).await {
-            Err(MailError::Refused(_)) => Ok(None),
-            layout => layout,
-        }
+        self.call(request::layout()).await
     }
 
     /// Returns all UIDs of a folder.
@@ -262,11 +259,7 @@ impl AccountMail {
         if !matches!(&*self.0, Target::Remote { client, .. } if client.is_local()) {
             return Ok(None);
         }
-        match self.call(request::open_pipeline()).await {
-            // Version 0.2.0 does not know the request.
-            Err(MailError::Refused(_)) => Ok(None),
-            other => other.map(Some),
-        }
+        self.call(request::open_pipeline()).await.map(Some)
     }
 
     /// Like [`AccountMail::add_messages`], but calls may overlap. Batches are committed in the order

@@ -57,7 +57,7 @@ impl From<CommandRefusal> for MailError {
 impl From<AdminClientError> for MailError {
     fn from(error: AdminClientError) -> MailError {
         match error {
-            AdminClientError::Refused(refusal) => MailError::Refused(refusal.text),
+            AdminClientError::Refused(refusal) => MailError::Refused(refusal),
             other => MailError::Unavailable(other.to_string()),
         }
     }

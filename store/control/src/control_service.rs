@@ -107,15 +107,8 @@ impl ControlService {
                 Ok(wire::encode_message(&self.renew_certificate(from, &key).await?))
             }
             ControlRequest::Report => Ok(wire::encode_message(&NodeReport::from_node(&node))),
-            ControlRequest::ReportToController(members) => {
-                self.announced_members.announce(members);
-                Ok(wire::encode_message(&NodeReport::from_node(&node)))
-            }
-            ControlRequest::ReportWithHealth(members) => {
-                if let Some(members) = members {
-                    self.announced_members.announce(members);
-                }
-                Ok(NodeReport::from_node(&node).encode_with_health())
+            ControlRequest::ReportToController(_) | ControlRequest::ReportWithHealth(_) => {
+                Err(NodeRequestError::invalid("retired request"))
             }
             ControlRequest::ReportWithBackoff(members) => {
                 if let Some(members) = members {

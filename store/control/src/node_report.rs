@@ -53,11 +53,6 @@ impl NodeReport {
         }
     }
 
-    /// Encodes the reply to a request for the report with its health.
-    pub(crate) fn encode_with_health(&self) -> Bytes {
-        wire::encode_message(&(self, &self.health, &self.repairs))
-    }
-
     /// Encodes the reply to a request for the report with its health and its leader backoff.
     pub(crate) fn encode_with_backoff(&self) -> Bytes {
         wire::encode_message(&self.with_backoff())
@@ -98,7 +93,6 @@ mod tests {
         };
         assert_eq!(wire::encode_message(&report)[..], [0, 1, 7, 0]);
         let with_health = [0, 1, 7, 0, 1, 0, 0, 0, 0, 0, 0, 1, 0, 100, 2, 0];
-        assert_eq!(report.encode_with_health()[..], with_health);
         assert_eq!(report.encode_with_backoff()[..], [&with_health[..], &[1]].concat());
         assert_eq!(report.degraded().unwrap(), "slow fsync");
     }

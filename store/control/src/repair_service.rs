@@ -71,10 +71,7 @@ impl RepairService {
 
     async fn handle_request(&self, request: Bytes) -> Result<Bytes, NodeRequestError> {
         match wire::decode_message(&request).map_err(NodeRequestError::invalid)? {
-            ControlRequest::Report | ControlRequest::ReportToController(_) => {
-                Ok(wire::encode_message(&self.report()))
-            }
-            ControlRequest::ReportWithHealth(_) => Ok(self.report().encode_with_health()),
+            ControlRequest::Report => Ok(wire::encode_message(&self.report())),
             ControlRequest::ReportWithBackoff(_) => Ok(self.report().encode_with_backoff()),
             ControlRequest::ReportWithUsage(_) => Ok(self.report().encode_with_usage()),
             ControlRequest::DropReplica(shard) | ControlRequest::RemoveReplica(shard, _) => {

@@ -42,18 +42,15 @@ pub(crate) enum ControlRequest {
     /// Opaque request for a [`PeerService`](crate::PeerService). The response is a
     /// `Result<Vec<u8>, RemoteError>`.
     PeerService(Vec<u8>),
-    /// Like [`ControlRequest::Report`], but sent by the controller with the digest of the current
-    /// member list.
+    /// Retired; keeps the indexes of the later variants.
     ReportToController(MemberListDigest),
     /// Requests the [`AddressClaims`](crate::address_book::AddressClaims) for the given nodes.
     /// Requires [`Feature::AddressExchange`](mailrook_types::Feature::AddressExchange).
     Addresses(Vec<NodeId>),
-    /// Requests a report followed by the node's health. The controller adds the digest of the member
-    /// list.
+    /// Retired; keeps the indexes of the later variants.
     ReportWithHealth(Option<MemberListDigest>),
-    /// Like [`ControlRequest::ReportWithHealth`], followed by a flag for the node's leader backoff.
-    /// Release 0.4.0 sends the earlier report requests to a node
-    /// whose record still shows the levels of an earlier release.
+    /// Requests a report followed by the node's health and a flag for its leader backoff. The
+    /// controller adds the digest of the member list.
     ReportWithBackoff(Option<MemberListDigest>),
     /// Like [`ControlRequest::Digest`], but of decoded chunks. Requires
     /// [`Feature::ContentDigests`](mailrook_types::Feature::ContentDigests).

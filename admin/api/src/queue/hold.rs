@@ -40,9 +40,7 @@ pub enum QueuedHoldKind {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueuedHoldInfo {
     pub reason: HoldReason,
-    /// Absent in replies of 0.4.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kind: Option<QueuedHoldKind>,
+    pub kind: QueuedHoldKind,
     /// Domain whose role may review and release the job; `None` for a hold of the site. A role that
     /// is limited to domains also gets `None` for another domain's hold.
     pub domain: Option<Domain>,
@@ -52,19 +50,6 @@ pub struct QueuedHoldInfo {
     pub since: String,
     /// Time at which undeliverable or quarantined mail is deleted (RFC 3339). Other holds do not expire.
     pub expires: Option<String>,
-}
-
-impl QueuedHoldInfo {
-    /// Returns the kind. For a reply of 0.4.0, this decodes it from the detail.
-    pub fn kind(&self) -> QueuedHoldKind {
-        self.kind.unwrap_or_else(|| match self.reason {
-            HoldReason::Rule if self.detail.starts_with("hook ") => QueuedHoldKind::Hook,
-            HoldReason::Administrator if self.detail.ends_with(" (individual hold)") => {
-                QueuedHoldKind::Individual
-            }
-            _ => QueuedHoldKind::Ordinary,
-        })
-    }
 }
 
 impl fmt::Display for HoldReason {

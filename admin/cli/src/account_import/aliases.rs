@@ -198,7 +198,7 @@ async fn add_alias(
 /// Returns the reason for a refusal. Any other error stops the import.
 fn refusal(error: AdminClientError) -> Result<String, CliError> {
     match error {
-        AdminClientError::Refused(refusal) => Ok(refusal.text),
+        AdminClientError::Refused(refusal) => Ok(refusal),
         error => Err(error.into()),
     }
 }

@@ -8,7 +8,7 @@ use crate::{CliError, Context};
 
 pub(super) enum Destination {
     Directory,
-    /// A dry run. It has no draft if the server is too old, or has lost it.
+    /// A dry run. It has no draft if the server has lost it.
     Draft {
         id: String,
         exists: Cell<bool>,
@@ -20,11 +20,10 @@ impl Destination {
         if !dry_run {
             return Ok(Destination::Directory);
         }
-        let id = match context.send(AdminRequest::draft_open()) {
-            Err(CliError::Refused(_)) => None,
-            opened => Some(opened?),
-        };
-        Ok(Destination::Draft { exists: Cell::new(id.is_some()), id: id.unwrap_or_default() })
+        Ok(Destination::Draft {
+            id: context.send(AdminRequest::draft_open())?,
+            exists: Cell::new(true),
+        })
     }
 
     /// Sends a change. Returns `None` if a dry run cannot check it.
@@ -39,7 +38,7 @@ impl Destination {
         if !exists.get() {
             return Ok(None);
         }
-        let body = request.to_json().map_err(|why| AdminClientError::refused(why.to_string()))?;
+        let body = request.to_json().map_err(|why| AdminClientError::Refused(why.to_string()))?;
         let body = Secret::new(String::from_utf8_lossy(&body).into_owned());
         match client.call(&AdminRequest::draft_try(id.clone(), body).request).await {
             // A load balancer may have chosen another node.
@@ -55,8 +54,7 @@ impl Destination {
     pub(super) fn warn_if_unchecked(&self, context: &Context) {
         if matches!(self, Destination::Draft { exists, .. } if !exists.get()) {
             context.output.warn(
-                "the import may refuse more than this dry run: repeat it against a single node of \
-                 this version",
+                "the import may refuse more than this dry run: repeat it against a single node",
             );
         }
     }

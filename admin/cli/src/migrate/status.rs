@@ -1,8 +1,8 @@
 //! `mailrook migrate status`
 
 use mailrook_admin_api::{
-    AdminClient, AdminClientError, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX,
-    MigrationInfo, MigrationState, Pages, format_duration_ms,
+    AdminClient, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX, MigrationInfo,
+    MigrationState, Pages, format_duration_ms,
 };
 use mailrook_types::Address;
 use serde_json::json;
@@ -73,21 +73,12 @@ pub(super) async fn fetch(
 
 /// Returns all migrations, sorted by domain and address, and the rate limit.
 async fn list_all(client: &AdminClient) -> Result<(Vec<MigrationInfo>, Option<u64>), CliError> {
-    let list = |limit| Pages::new(AdminRequest::migration_list(Vec::new(), None, limit));
-    let mut pages = list(Some(MIGRATION_PAGE_MAX));
-    let mut page = match client.next_page(&mut pages).await {
-        // An older server does not know `limit`.
-        Err(AdminClientError::Refused(_)) => {
-            pages = list(None);
-            client.next_page(&mut pages).await?
-        }
-        page => page?,
-    };
+    let mut pages =
+        Pages::new(AdminRequest::migration_list(Vec::new(), None, Some(MIGRATION_PAGE_MAX)));
     let (mut all, mut rate) = (Vec::new(), None);
-    while let Some((migrations, current_rate, _)) = page {
+    while let Some((migrations, current_rate, _)) = client.next_page(&mut pages).await? {
         all.extend(migrations);
         rate = current_rate;
-        page = client.next_page(&mut pages).await?;
     }
     all.sort_by_cached_key(|it| (it.user.domain.to_string(), it.user.to_string()));
     Ok((all, rate))

@@ -44,8 +44,7 @@ struct SelectedJobs {
     recipient: Option<QueueAddressFilter>,
     /// True if a rule or hook holds a job that was selected by ID.
     has_quarantine: bool,
-    /// True if a job that was selected by ID may be under its account's hold. A server of 0.4.0,
-    /// which reports no kinds, cannot make that hold individual.
+    /// True if a job that was selected by ID may be under its account's hold.
     has_account_hold: bool,
     /// New recipient, for a redirect.
     to: Option<Address>,
@@ -286,7 +285,7 @@ async fn choose(
             chosen.has_quarantine |=
                 reason == Some(HoldReason::Rule) && chosen.jobs.contains_key(&job.id);
             chosen.has_account_hold |= (job.hold.as_ref())
-                .is_some_and(|hold| hold.kind.is_some() && !SparedHolds::NotOngoing.includes(hold))
+                .is_some_and(|hold| !SparedHolds::NotOngoing.includes(hold))
                 && chosen.jobs.contains_key(&job.id);
         }
         if chosen.jobs.len() == before && !message.jobs.iter().any(|job| meant(&job.id)) {

@@ -325,7 +325,7 @@ pub(super) mod tests {
             state: DeliveryState::Held,
             hold: Some(QueuedHoldInfo {
                 reason,
-                kind: None,
+                kind: mailrook_admin_api::QueuedHoldKind::Ordinary,
                 domain: domain.map(|domain| Domain::parse(domain).unwrap()),
                 detail: "rule r1\x1b[2J".to_owned(),
                 since: "2026-03-01T08:00:00Z".to_owned(),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::output::counted;
 
 pub(super) fn is_hook_hold(hold: &QueuedHoldInfo) -> bool {
-    hold.kind() == QueuedHoldKind::Hook
+    hold.kind == QueuedHoldKind::Hook
 }
 
 /// Holds that a change leaves in place.
@@ -39,7 +39,7 @@ impl SparedHolds {
             SparedHolds::Hooks => is_hook_hold(hold),
             SparedHolds::Quarantine => hold.reason == HoldReason::Rule,
             SparedHolds::NotOngoing => match hold.reason {
-                HoldReason::Administrator => hold.kind() == QueuedHoldKind::Individual,
+                HoldReason::Administrator => hold.kind == QueuedHoldKind::Individual,
                 reason => reason != HoldReason::SendingLimit,
             },
         }
@@ -87,17 +87,16 @@ mod tests {
         }
     }
 
-    /// The holds have no `kind`, as in replies of 0.4.0.
     #[test]
     fn release_spares_the_holds_that_it_does_not_mean() {
         let holds = [
-            (HoldReason::Rule, "hook clamav (Eicar)"),
-            (HoldReason::Rule, "rule r1"),
-            (HoldReason::Restore, ""),
-            (HoldReason::Undeliverable, ""),
-            (HoldReason::Administrator, "ann (individual hold)"),
-            (HoldReason::Administrator, "hook keeper"),
-            (HoldReason::SendingLimit, ""),
+            (HoldReason::Rule, "hook"),
+            (HoldReason::Rule, "ordinary"),
+            (HoldReason::Restore, "ordinary"),
+            (HoldReason::Undeliverable, "ordinary"),
+            (HoldReason::Administrator, "individual"),
+            (HoldReason::Administrator, "ordinary"),
+            (HoldReason::SendingLimit, "ordinary"),
         ];
         let by = |filter| SparedHolds::by_release(&serde_json::from_value(filter).unwrap());
         for (spared, count) in [
@@ -107,8 +106,8 @@ mod tests {
             (by(json!({"user": "a@x.test"})), 2),
             (SparedHolds::NotOngoing, 5),
         ] {
-            for (at, (reason, detail)) in holds.into_iter().enumerate() {
-                let hold = json!({"reason": reason, "detail": detail, "since": ""});
+            for (at, (reason, kind)) in holds.into_iter().enumerate() {
+                let hold = json!({"reason": reason, "kind": kind, "detail": "", "since": ""});
                 let hold = serde_json::from_value(hold).unwrap();
                 assert_eq!(spared.includes(&hold), at < count, "{spared:?} {hold:?}");
             }

@@ -8,7 +8,7 @@ mod origins;
 use std::{collections::BTreeMap, env, ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use mailrook_admin_api::{AdminClient, AdminClientError, SettingsExport, SettingsRequest};
+use mailrook_admin_api::{AdminClient, SettingsExport, SettingsRequest};
 use mailrook_config::{Config, ConfigError, ConfigSource, Environment, SiteSettings};
 
 pub use self::origins::annotate_origins;
@@ -112,13 +112,7 @@ impl Context {
                 async { tokio::time::timeout(EXPORT_TIMEOUT, client.call(&call.request)).await };
             runtime.block_on(reply).ok()
         });
-        let export = match reply {
-            // The previous version has no site settings.
-            Some(Err(AdminClientError::Refused(why))) if why.unsupported.is_some() => {
-                Some(SettingsExport::default())
-            }
-            reply => reply.and_then(|reply| call.decoder.decode(reply.ok()?).ok()),
-        };
+        let export = reply.and_then(|reply| call.decoder.decode(reply.ok()?).ok());
         let Some(export) = export else {
             let conflicts = conflicts.map(|problems| problems.to_string());
             return Ok(EffectiveConfig { config, source, site: None, conflicts });

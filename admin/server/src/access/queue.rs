@@ -169,7 +169,7 @@ impl ScopedHandler<'_> {
         let is_private = matches!(hold.reason, HoldReason::Rule | HoldReason::Administrator);
         if hold.domain.is_none() && is_private {
             hold.detail.clear();
-            hold.kind = Some(QueuedHoldKind::Ordinary);
+            hold.kind = QueuedHoldKind::Ordinary;
         }
     }
 

@@ -83,11 +83,11 @@ fn hold_info(hold: JobHold, grace: Grace) -> QueuedHoldInfo {
     let detail = hold.description().to_owned();
     QueuedHoldInfo {
         reason,
-        kind: Some(match hold.kind() {
+        kind: match hold.kind() {
             HoldKind::Hook => QueuedHoldKind::Hook,
             HoldKind::Individual => QueuedHoldKind::Individual,
             HoldKind::Ordinary(_) => QueuedHoldKind::Ordinary,
-        }),
+        },
         domain: match hold.owner {
             HoldOwner::Site => None,
             HoldOwner::Domain(domain) => Some(domain),

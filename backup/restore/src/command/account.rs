@@ -49,7 +49,7 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
     let server = &AdminConnection::new(context.client()?.clone());
     let lease = match arguments.dry_run {
         true => None,
-        false => RestoreLease::acquire(server, &|text| context.output.warn(text))?,
+        false => Some(RestoreLease::acquire(server, &|text| context.output.warn(text))?),
     };
     let terminal = Terminal::new(&source, context);
     let result = DirectoryState::salvage(&source, |directory| {

@@ -43,7 +43,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
     let server = &AdminConnection::new(context.client()?.clone());
     let lease = match arguments.dry_run {
         true => None,
-        false => RestoreLease::acquire(server, &|text| context.output.warn(text))?,
+        false => Some(RestoreLease::acquire(server, &|text| context.output.warn(text))?),
     };
     let terminal = Terminal::new(&source, context);
     let result = DirectoryState::salvage(&source, |directory| {

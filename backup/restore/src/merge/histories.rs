@@ -96,11 +96,7 @@ pub(super) fn wait_for_skip(
 
 /// Returns the directory's records, and true while UIDs are not yet skipped.
 fn recorded(server: &AdminConnection) -> Result<(Vec<AbandonedHistory>, bool), RestoreError> {
-    let Some((text, awaits_skip)) =
-        server.send_if_supported(restore_calls::histories(site_subject()))?
-    else {
-        return Ok((Vec::new(), false));
-    };
+    let (text, awaits_skip) = server.send(restore_calls::histories(site_subject()))?;
     Ok((serde_json::from_str(&text).map_err(failed)?, awaits_skip))
 }
 

@@ -105,11 +105,7 @@ impl NewLegalHolds {
         let why = "the account has been removed. Restore it with `mailrook restore account`";
         let mut problems =
             Vec::from_iter(plan.missing.iter().map(|of| problem(of.to_string(), why)));
-        let in_force = match server.send(LegalHoldRequest::list()) {
-            // A server that has no legal holds refuses each of them below.
-            Err(RestoreError::Refused(_)) => Vec::new(),
-            listed => listed?,
-        };
+        let in_force = server.send(LegalHoldRequest::list())?;
         for (scope, reason) in plan.scopes {
             // One that exists keeps its reason, but may not have reached every shard.
             let existing = in_force.iter().find(|hold| hold.scope == scope);

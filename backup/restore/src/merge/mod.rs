@@ -162,7 +162,9 @@ impl Merge<'_> {
     fn lease(&self) -> Result<Option<RestoreLease>, RestoreError> {
         match self.dry_run {
             true => Ok(None),
-            false => RestoreLease::acquire(self.server, &|text| self.context.output.warn(text)),
+            false => {
+                RestoreLease::acquire(self.server, &|text| self.context.output.warn(text)).map(Some)
+            }
         }
     }
 

@@ -104,18 +104,20 @@ fn relay(listener: UnixListener, server: &Path, seen: &mut HashSet<Vec<u8>>) {
     }
 }
 
-/// Relays requests, but renames the step that version 0.3.0 lacks, so that the server rejects it.
-fn relay_without_marks(listener: UnixListener, server: &Path) {
+/// Relays requests, but garbles the name of one step of the restore, so that the server refuses it.
+fn relay_without_step(step: &str, listener: UnixListener, server: &Path) {
+    let field = format!(r#""step":"{step}""#).into_bytes();
     loop {
         let (mut client, _) = listener.accept().unwrap();
-        let request = String::from_utf8_lossy(&read_http(&client)).into_owned();
+        let mut request = read_http(&client);
         if request.is_empty() {
             return;
         }
-        assert!(!request.contains("restoring-"), "the transfer has begun");
-        let request = request.replace("\"unfinished\"", "\"unheard-of\"");
+        if let Some(at) = request.windows(field.len()).position(|part| part == field) {
+            request[at + field.len() - 2] = b'_';
+        }
         let mut upstream = UnixStream::connect(server).unwrap();
-        upstream.write_all(request.as_bytes()).unwrap();
+        upstream.write_all(&request).unwrap();
         client.write_all(&read_http(&upstream)).unwrap();
     }
 }
@@ -283,8 +285,11 @@ fn shares_return_with_a_mailbox_or_account_but_not_to_successors() {
     assert!(comment.contains("payroll"), "{comment}");
 
     run(node, "account remove alice@example.test --yes");
-    let (code, _, said) = run_relayed(node, &restore, relay_without_marks);
-    assert!(code == 1 && said.contains("server is older"), "{said}");
+    for step in ["lease", "find-restored", "defer", "unfinished"] {
+        let (code, _, said) =
+            run_relayed(node, &restore, |from, to| relay_without_step(step, from, to));
+        assert!(code == 1 && said.contains("seems to run an older version"), "{step}: {said}");
+    }
     interrupt_each_step(node, &restore, &|| {});
     assert_eq!(shares(node), ["Staff:rob@example.test"]);
     assert_eq!(run(node, "alias list --json"), aliases);

@@ -21,7 +21,7 @@ pub(super) async fn exported_acl(
                 if accounts.identities.contains_key(&address) {
                     continue;
                 }
-                let identity = if_supported(mail.identify(&address).await)?;
+                let identity = mail.identify(&address).await?;
                 accounts.identities.extend(identity.map(|it| (address, it)));
             }
         }
@@ -36,20 +36,12 @@ pub(super) async fn warn_of_groups(
     folder: &Folder,
     report: &mut Report,
 ) -> Result<(), MailError> {
-    let FolderShares { groups, .. } = if_supported(mail.shares(folder).await)?;
+    let FolderShares { groups, .. } = mail.shares(folder).await?;
     for (group, _) in groups {
         let reason = format!("the share with the group {group} is not exported");
         report.warn(Problem::new(&folder.name, reason));
     }
     Ok(())
-}
-
-/// Does without the answer to a request that a server of version 0.3.0 refuses.
-fn if_supported<T: Default>(result: Result<T, MailError>) -> Result<T, MailError> {
-    match result {
-        Err(MailError::Refused(_)) => Ok(T::default()),
-        other => other,
-    }
 }
 
 /// Revokes the read access that a new folder has inherited (RFC 4314 §4), as far as the server allows.
@@ -109,9 +101,44 @@ fn is_owner(entry: &imap::AclEntry, acl: &[imap::AclEntry], login: &str) -> bool
 
 #[cfg(test)]
 mod tests {
-    use mailrook_types::Address;
+    use std::assert_matches;
+
+    use mailrook_admin_api::AdminClient;
+    use mailrook_types::{Address, MailboxId, MailboxName, ModSeq, Uid, UidValidity};
+    use tokio::{
+        io::{self, AsyncReadExt, AsyncWriteExt},
+        net::UnixListener,
+    };
 
     use super::*;
+
+    #[tokio::test]
+    async fn refusal_to_list_group_shares_fails_the_export() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("admin.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await?;
+            stream.read_u8().await?;
+            let reply = "HTTP/1.1 403 Forbidden\r\ncontent-length: 14\r\n\r\n{\"error\":\"no\"}";
+            stream.write_all(reply.as_bytes()).await?;
+            io::copy(&mut stream, &mut io::sink()).await
+        });
+        let user = Address::parse("ann@a.test").unwrap();
+        let mail = AccountMail::connect(AdminClient::new(&socket), user);
+        let folder = Folder {
+            id: MailboxId(1),
+            name: MailboxName::inbox(),
+            special_use: None,
+            uid_validity: UidValidity::new(1).unwrap(),
+            uid_next: Uid::MIN,
+            highest_modseq: ModSeq(1),
+            messages: 0,
+            size_bytes: 0,
+        };
+        let result = warn_of_groups(&mail, &folder, &mut Report::default()).await;
+        assert_matches!(result, Err(MailError::Refused(_)));
+    }
 
     #[test]
     fn readers_at_the_destination_are_compared_with_those_here() {

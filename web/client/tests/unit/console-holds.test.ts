@@ -4,7 +4,7 @@ import type { HoldReason, QueuedHoldKind } from "../../src/console/api-types.ts"
 import { otherHoldsText, outlastsAccountHold, staysQuarantined } from "../../src/console/pages/queue/other-holds.ts";
 import { canRetry } from "../../src/console/pages/queue/retry.ts";
 
-const held = (reason: HoldReason, kind: QueuedHoldKind | null = "ordinary") => ({
+const held = (reason: HoldReason, kind: QueuedHoldKind = "ordinary") => ({
   hold: { reason, kind, detail: "", domain: null, since: "", expires: null },
 });
 const jobs = [held("rule", "hook"), held("rule"), held("restore"), held("administrator"), held("sending-limit")];
@@ -17,11 +17,6 @@ test("a retry counts only the jobs that the server attempts", () => {
   assert.ok(canRetry({ state: "waiting" }));
   assert.ok(!canRetry({ state: "waiting", scheduled_for: "2030-01-01T08:00:00Z" }));
   assert.ok(!canRetry({ state: "held" }) && !canRetry({ state: "sending" }));
-});
-
-test("a hold of unknown kind stays", () => {
-  assert.ok(outlastsAccountHold(held("administrator", null)));
-  assert.ok(staysQuarantined(held("rule", null), {}));
 });
 
 test("a release by filter never ends a hook's quarantine", () => {

@@ -106,9 +106,7 @@ impl RecoveryChannel for AdminSocket {
         // Only the local node's agent may report that another node is silent.
         let is_relayed = matches!(request, Request::Relay { .. });
         let convert = move |error| match error {
-            AdminClientError::Refused(refusal) => RecoveryError::Failed(format!(
-                "{refusal}. If the server runs an older release, upgrade and restart it"
-            )),
+            AdminClientError::Refused(refusal) => RecoveryError::Failed(refusal),
             AdminClientError::Unreachable { .. } if !is_relayed => RecoveryError::Silent(format!(
                 "{error}. Start the server on every machine that still works"
             )),

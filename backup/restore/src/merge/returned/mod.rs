@@ -95,7 +95,7 @@ fn merge_groups(
         server,
         recreated: &Recreated::new(server),
         observer: &RestoreMonitor::new("", None),
-        monitor: lease.as_ref().map(RestoreLease::monitor),
+        monitor: Some(lease.monitor()),
     };
     merge_accounts(restore, tables, (at_fork.as_ref(), holds), steps)?;
     let counterparts = Counterparts::load(restore)?;

@@ -76,8 +76,8 @@ interface ImportReport {
 /** Returns the outcome of every row. After an outage, the rows that are left fail with its reason. */
 async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ImportReport> {
   const report = rows.map((row): ReportRow => ({ ...row, result: "failed", notes: row.failure ? [row.failure] : [] }));
-  // On a draft, each batch of a dry run sees the accounts of those before it. An older node has none.
-  let opened = dry_run ? await call("draft-open", {}).catch(() => null) : null;
+  // On a draft, each batch of a dry run sees the accounts of those before it.
+  let opened = dry_run ? await call("draft-open", {}) : null;
   const post = async (accounts: ImportedAccount[]) => {
     try {
       const request = JSON.stringify({ command: "account-import", accounts });

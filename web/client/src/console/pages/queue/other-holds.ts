@@ -14,7 +14,7 @@ export function isHeldByHook({ hold }: Job): boolean {
   return hold?.kind === "hook";
 }
 
-/** True if a release by this filter leaves the job in quarantine, as it does if the hold's kind is unknown. */
+/** True if a release by this filter leaves the job in quarantine. */
 export function staysQuarantined({ hold }: Job, filter: QueueFilter): boolean {
   return hold?.reason === "rule" && (hold.kind !== "ordinary" || (!filter.reason && !!filter.user));
 }
