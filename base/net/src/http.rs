@@ -10,7 +10,7 @@ use hyper::{
     http::request::Builder,
 };
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
+use rustls::{ClientConfig, RootCertStore};
 use thiserror::Error;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -18,7 +18,10 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::TlsClock;
+use crate::{
+    TlsClock,
+    tls_provider::{KX_GROUPS, tls_provider},
+};
 
 /// Maximum size of the response head, and of a single read.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -113,7 +116,7 @@ impl HttpResponse {
 pub fn new_tls_connector(
     roots: impl Into<Arc<RootCertStore>>,
 ) -> Result<TlsConnector, rustls::Error> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = tls_provider(&KX_GROUPS);
     let config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

@@ -44,6 +44,7 @@ mod test_tls;
 mod text_file;
 mod throttle;
 mod tls;
+mod tls_provider;
 mod trust;
 mod unix_client;
 
@@ -81,5 +82,6 @@ pub use throttle::{
     LoginThrottleUpdate, SecretDigest,
 };
 pub use tls::{TicketKeys, TlsAcceptor, TlsChallenges, TlsError, TlsHandshakeLimits};
+pub use tls_provider::tls_provider;
 pub use trust::{read_ca_file, trusted_roots};
 pub use unix_client::connect_unix;

@@ -8,13 +8,17 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs},
+    crypto::WebPkiSupportedAlgorithms,
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
 use tokio_rustls::TlsConnector;
 
-use crate::{TlsClock, handshake_signature, trusted_roots};
+use crate::{
+    TlsClock, handshake_signature,
+    tls_provider::{KX_GROUPS, tls_provider},
+    trusted_roots,
+};
 
 /// The certificates that are accepted from a server. Clones share their TLS sessions, so keep one
 /// for all connections to a server.
@@ -57,12 +61,12 @@ impl Trust {
     }
 
     fn new(roots: Option<Arc<RootCertStore>>, pinned: Vec<CertificateDer<'static>>) -> Trust {
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = tls_provider(&KX_GROUPS);
         let verifier =
             Verifier { roots, pinned, algorithms: provider.signature_verification_algorithms };
         let config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))
             .with_safe_default_protocol_versions()
-            .expect("ring supports TLS 1.2 and 1.3")
+            .expect("AWS-LC supports TLS 1.2 and 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();

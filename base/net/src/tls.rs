@@ -16,8 +16,8 @@ use std::{
 use mailrook_pacing::LogLimiter;
 use parking_lot::RwLock;
 use rustls::{
-    ServerConfig,
-    crypto::aws_lc_rs,
+    NamedGroup, ServerConfig,
+    crypto::SupportedKxGroup,
     pki_types::CertificateDer,
     server::{Acceptor, NoServerSessionStorage, ResolvesServerCert},
 };
@@ -33,7 +33,10 @@ use tracing::{debug, info, warn};
 pub use challenge::TlsChallenges;
 pub use ticket_keys::TicketKeys;
 
-use crate::{CertificateExpiry, CertificateFiles, Certificates, TlsCertificateError};
+use crate::{
+    CertificateExpiry, CertificateFiles, Certificates, TlsCertificateError,
+    tls_provider::{KX_GROUPS, tls_provider},
+};
 
 static FAILURE_LOG: LogLimiter = LogLimiter::for_clients();
 
@@ -117,6 +120,9 @@ struct CurrentCertificates {
 struct CertificateSnapshot {
     /// One configuration per certificate, because tickets are bound to a certificate.
     configs: Vec<Arc<ServerConfig>>,
+    /// The same with P-384, for clients that need it. Rustls prefers that group to X25519 and P-256
+    /// whatever their order, which would cost all other classical clients a round trip.
+    p384_configs: Vec<Arc<ServerConfig>>,
     certificates: Arc<Certificates>,
     /// Time for which the certificates were selected, since the Unix epoch.
     built: Duration,
@@ -292,7 +298,12 @@ impl TlsAcceptor {
             let snapshot = self.snapshot();
             let certificate =
                 snapshot.certificates.index_for(handshake.client_hello().server_name());
-            let config = Arc::clone(&snapshot.configs[certificate]);
+            let is_fast =
+                |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
+            let needs_p384 = (handshake.client_hello().named_groups())
+                .is_some_and(|groups| !groups.iter().any(is_fast));
+            let configs = if needs_p384 { &snapshot.p384_configs } else { &snapshot.configs };
+            let config = Arc::clone(&configs[certificate]);
             let stream = handshake.into_stream(config).await?;
             let end_point = snapshot.certificates.end_point(stream.get_ref().1.server_name());
             Ok(CompletedHandshake { stream, end_point })
@@ -329,24 +340,28 @@ impl CertificateSnapshot {
         }
         let certificates = Arc::new(certificates);
         let resolver: Arc<dyn ResolvesServerCert> = certificates.clone();
-        // RFC 8314 §4.1, RFC 8996: TLS 1.2 and 1.3, all versions that rustls has.
-        let mut config =
-            ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-                .with_safe_default_protocol_versions()
-                .map_err(|error| TlsCertificateError::Unusable {
-                    name: "TLS versions".to_owned(),
-                    error,
-                })?
-                .with_no_client_auth()
-                .with_cert_resolver(resolver);
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        let config_of = |certificate_hash| {
-            let mut config = config.clone();
-            config.ticketer = ticket_keys.for_certificate(certificate_hash);
-            Arc::new(config)
-        };
-        let configs = certificates.hashes().map(config_of).collect();
-        Ok(Arc::new(CertificateSnapshot { configs, certificates, built }))
+        let build_configs =
+            |kx_groups: &[&'static dyn SupportedKxGroup]| -> Result<Vec<_>, TlsCertificateError> {
+                // RFC 8314 §4.1, RFC 8996: TLS 1.2 and 1.3, all versions that rustls has.
+                let mut config = ServerConfig::builder_with_provider(tls_provider(kx_groups))
+                    .with_safe_default_protocol_versions()
+                    .map_err(|error| TlsCertificateError::Unusable {
+                        name: "TLS versions".to_owned(),
+                        error,
+                    })?
+                    .with_no_client_auth()
+                    .with_cert_resolver(Arc::clone(&resolver));
+                config.session_storage = Arc::new(NoServerSessionStorage {});
+                let config_of = |certificate_hash| {
+                    let mut config = config.clone();
+                    config.ticketer = ticket_keys.for_certificate(certificate_hash);
+                    Arc::new(config)
+                };
+                Ok(certificates.hashes().map(config_of).collect())
+            };
+        let [fast_groups @ .., _p384] = &KX_GROUPS;
+        let (configs, p384_configs) = (build_configs(fast_groups)?, build_configs(&KX_GROUPS)?);
+        Ok(Arc::new(CertificateSnapshot { configs, p384_configs, certificates, built }))
     }
 }
 

@@ -1,7 +1,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rustls::{
-    ClientConfig, RootCertStore,
+    ClientConfig, HandshakeKind, RootCertStore,
     crypto::aws_lc_rs,
     pki_types::{CertificateDer, ServerName, pem::PemObject},
 };
@@ -102,6 +102,36 @@ async fn tls_1_2_binds_to_the_certificate_alone() {
     assert_eq!(server.tls_info().unwrap().version, "TLSv1.2");
     assert_eq!(server.tls_channel_bindings().exporter, None);
     assert!(server.tls_channel_bindings().server_end_point.is_some());
+}
+
+#[tokio::test]
+async fn listener_prefers_the_hybrid_group_and_costs_other_clients_no_round_trip() {
+    use aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+
+    let pem = certificate_for(&["mail.example.test"]);
+    let acceptor = acceptor(&pem);
+    for (offered, expected) in [
+        (&[X25519, SECP384R1, X25519MLKEM768][..], X25519MLKEM768),
+        (&[X25519MLKEM768][..], X25519MLKEM768),
+        (&[X25519, SECP256R1, SECP384R1][..], X25519),
+        (&[SECP256R1, SECP384R1][..], SECP256R1),
+        (&[SECP384R1][..], SECP384R1),
+    ] {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(&pem.chain).unwrap()).unwrap();
+        let config = ClientConfig::builder_with_provider(crate::tls_provider(offered))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let (server, client) = tcp_pair().await;
+        let name = ServerName::try_from("mail.example.test").unwrap();
+        let connecting = TlsConnector::from(Arc::new(config)).connect(name, client);
+        let (_server, client) = tokio::join!(server.start_tls(&acceptor), connecting);
+        let (_, client) = client.unwrap().into_inner();
+        assert_eq!(client.negotiated_key_exchange_group().unwrap().name(), expected.name());
+        assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full), "{offered:?}");
+    }
 }
 
 #[tokio::test]
@@ -224,7 +254,7 @@ async fn resumes_by_ticket() {
         server.flush().await.unwrap();
         // Session tickets come before it.
         client.read_exact(&mut [0]).await.unwrap();
-        resumed.push(client.get_ref().1.handshake_kind() == Some(rustls::HandshakeKind::Resumed));
+        resumed.push(client.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed));
     }
     assert_eq!(resumed, [false, true]);
 }

@@ -17,10 +17,13 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore,
     SignatureScheme,
     client::{
-        Resumption,
+        KeyShareSelection, KeyShareSelector, Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, aws_lc_rs},
+    crypto::{
+        CryptoProvider, SupportedKxGroup,
+        aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768},
+    },
     pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime},
 };
 use thiserror::Error as ThisError;
@@ -93,7 +96,7 @@ fn pkix(names: &[DnsName], roots: &Arc<RootCertStore>) -> CertificateTrust {
 }
 
 fn build_config(trust: CertificateTrust) -> Result<Arc<ClientConfig>, Error> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = mailrook_net::tls_provider(&[X25519, X25519MLKEM768, SECP256R1, SECP384R1]);
     let verifier = HostVerifier { trust, provider: Arc::clone(&provider) };
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))
         .with_safe_default_protocol_versions()?
@@ -101,7 +104,23 @@ fn build_config(trust: CertificateTrust) -> Result<Arc<ClientConfig>, Error> {
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     config.resumption = Resumption::disabled();
+    config.kx_selector = &FirstKeyShare;
     Ok(Arc::new(config))
+}
+
+/// Sends a key share for the first group only. A post-quantum share makes the ClientHello span two
+/// packets, on which some MX hosts hang. A host that wants one asks with a HelloRetryRequest.
+#[derive(Debug)]
+struct FirstKeyShare;
+
+impl KeyShareSelector for FirstKeyShare {
+    fn select_key_shares(
+        &self,
+        _hint: Option<usize>,
+        _supported: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        KeyShareSelection::new().with(0)
+    }
 }
 
 /// Extracts the certificate error from a handshake error, if that was the cause.

@@ -154,7 +154,8 @@ impl TlsEndpoints {
     }
 }
 
-/// Cryptography provider that prefers AES-128, which is the cheapest and strong enough.
+/// Cryptography provider that prefers post-quantum key exchange, and AES-128, which is the cheapest
+/// and strong enough.
 pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         cipher_suites: vec![
@@ -162,6 +163,7 @@ pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
             aws_lc_rs::cipher_suite::TLS13_AES_256_GCM_SHA384,
             aws_lc_rs::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
+        kx_groups: vec![aws_lc_rs::kx_group::X25519MLKEM768, aws_lc_rs::kx_group::X25519],
         ..aws_lc_rs::default_provider()
     })
 }

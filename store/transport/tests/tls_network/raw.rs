@@ -90,6 +90,12 @@ impl Raw {
         let name = ServerName::try_from(certificate_node_name(ca.cluster(), NodeId(to))).unwrap();
         let tcp = TcpStream::connect(at).await?;
         let tls = TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
+        let group = tls.get_ref().1.negotiated_key_exchange_group().unwrap();
+        assert_eq!(
+            group.name(),
+            rustls::NamedGroup::X25519MLKEM768,
+            "nodes prefer the hybrid group"
+        );
         Ok(Raw { tls })
     }
 

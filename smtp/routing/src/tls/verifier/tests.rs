@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use ::aws_lc_rs::digest;
+use aws_lc_rs::digest;
 use mailrook_dns::tlsa::TlsaMatchingType;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PublicKeyData as _,
@@ -81,12 +81,17 @@ async fn shake(
     let mut chain = vec![host.end.clone()];
     chain.extend(with_ca.then(|| host.ca.clone()));
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(host.end_key.clone()));
-    let key = CertifiedKey::new(chain, aws_lc_rs::sign::any_supported_type(&key).unwrap());
-    let server = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+    let key = CertifiedKey::new(
+        chain,
+        rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).unwrap(),
+    );
+    let server = ServerConfig::builder_with_provider(Arc::new(
+        rustls::crypto::aws_lc_rs::default_provider(),
+    ))
+    .with_safe_default_protocol_versions()
+    .unwrap()
+    .with_no_client_auth()
+    .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     let (theirs, ours) = tokio::io::duplex(64 << 10);
     let acceptor = TlsAcceptor::from(Arc::new(server));
     let config =
@@ -106,6 +111,40 @@ async fn shake_dane(
     record: TlsaRecord,
 ) -> Result<(), HostCertificateError> {
     shake(host, with_ca, &need_dane(&[record]), RootCertStore::empty()).await
+}
+
+#[test]
+fn client_hello_is_small_and_offers_the_hybrid_group_after_x25519() {
+    let config = build_config(CertificateTrust::AnyCertificate).unwrap();
+    let name = ServerName::try_from("mx.test").unwrap();
+    let mut hello = Vec::new();
+    rustls::ClientConnection::new(config, name).unwrap().write_tls(&mut hello).unwrap();
+    assert!(hello.len() < 600, "{} bytes", hello.len());
+    let mut acceptor = rustls::server::Acceptor::default();
+    acceptor.read_tls(&mut hello.as_slice()).unwrap();
+    let Ok(Some(accepted)) = acceptor.accept() else { panic!("no ClientHello") };
+    let groups = accepted.client_hello().named_groups().unwrap().to_vec();
+    assert_eq!(groups[..2], [X25519.name(), X25519MLKEM768.name()]);
+}
+
+#[tokio::test]
+async fn host_that_insists_on_the_hybrid_group_gets_it() {
+    let host = good("mx.test");
+    let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(host.end_key));
+    let server = ServerConfig::builder_with_provider(mailrook_net::tls_provider(&[X25519MLKEM768]))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![host.end], key)
+        .unwrap();
+    let (theirs, ours) = tokio::io::duplex(64 << 10);
+    let acceptor = TlsAcceptor::from(Arc::new(server));
+    let connector = TlsConnector::from(build_config(CertificateTrust::AnyCertificate).unwrap());
+    let name = ServerName::try_from("mx.test").unwrap();
+    let (_accepted, connected) =
+        tokio::join!(acceptor.accept(theirs), connector.connect(name, ours));
+    let (_, connection) = connected.unwrap().into_inner();
+    assert_eq!(connection.negotiated_key_exchange_group().unwrap().name(), X25519MLKEM768.name());
 }
 
 #[tokio::test]
