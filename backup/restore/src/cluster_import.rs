@@ -32,8 +32,8 @@ use mailrook_store_api::{
         forget_machines, meta_query,
     },
     shard::{
-        AccountMoveStage, DeliveryJobId, DeliveryJobInfo, HoldOwner, HoldReason, JobHold,
-        QueueCommand, ShardCommand, ShardQueryCall, SharedTableId, StripCustody,
+        AccountMoveStage, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, HoldOwner, HoldReason,
+        JobHold, QueueCommand, ShardCommand, ShardQueryCall, SharedTableId,
         limits::JOBS_LISTED_MAX, queue_query, shard_query,
     },
 };
@@ -659,10 +659,11 @@ pub(super) fn hold_commands(
     let command = |jobs: &[DeliveryJobInfo]| {
         let detail = "may have been sent since the backup".to_owned();
         let hold = JobHold { reason: HoldReason::Restore, owner: HoldOwner::Site, detail, since };
-        let mut hold = QueueCommand::Hold { jobs: jobs.iter().map(|job| job.id).collect(), hold };
-        if !has_reasons {
-            hold.strip_custody();
-        }
+        let jobs = jobs.iter().map(|job| job.id).collect();
+        let hold = match has_reasons {
+            true => QueueCommand::Hold { jobs, hold },
+            false => QueueCommand::Change { jobs, change: DeliveryJobAction::Hold },
+        };
         ShardCommand::Queue(hold).encode()
     };
     jobs.chunks(JOBS_LISTED_MAX as usize).map(command).collect()

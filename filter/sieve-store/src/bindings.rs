@@ -11,7 +11,7 @@ use mailrook_store_api::{
     StoreError,
     shard::{SieveChange, TargetBinding},
 };
-use mailrook_types::{AccountId, Address, Feature};
+use mailrook_types::{AccountId, Address};
 
 use crate::{Forwarding, SieveError, SieveStore};
 
@@ -122,11 +122,6 @@ impl SieveStore {
             }
         }
         Ok(forwarding)
-    }
-
-    /// True if the cluster's feature level lets targets be stored by account ID.
-    pub async fn can_bind(&self) -> Result<bool, StoreError> {
-        self.mailstore.has_feature(Feature::Custody).await
     }
 
     async fn binding_for(&self, target: Address) -> Result<Option<TargetBinding>, StoreError> {

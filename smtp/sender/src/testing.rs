@@ -175,14 +175,6 @@ impl MailQueue for FaultyQueue {
         .boxed()
     }
 
-    fn is_ready(&self) -> StoreFuture<'_, bool> {
-        self.store.is_ready()
-    }
-
-    fn has_custody(&self) -> StoreFuture<'_, bool> {
-        self.store.has_custody()
-    }
-
     fn enqueue(
         &self,
         mail: OutgoingMessage,

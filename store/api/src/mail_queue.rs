@@ -113,14 +113,6 @@ pub struct JobReportWithDsn {
 /// Replicated queue of outgoing mail. Each shard has a part of it; a message stays in the shard
 /// that queued it.
 pub trait MailQueue: Send + Sync + 'static {
-    /// True if all nodes support the queue. Until then nothing can be queued.
-    fn is_ready(&self) -> StoreFuture<'_, bool>;
-
-    /// True if all nodes support [`Feature::Custody`](mailrook_types::Feature::Custody). Until
-    /// then, the fields of that level are removed from every command. Makes no call once it is
-    /// true.
-    fn has_custody(&self) -> StoreFuture<'_, bool>;
-
     /// Queues a message, which is committed when this returns. Until the acknowledgement is
     /// confirmed, a retransmission with the same key counts as a duplicate and is not queued. With
     /// `claim`, the message's jobs are claimed for a queue runner atomically.

@@ -222,12 +222,6 @@ pub trait Mailstore: Send + Sync + 'static {
     /// that. The level never decreases.
     fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool>;
 
-    /// Like [`Mailstore::has_feature`], but uses the cached level and makes no call to
-    /// another node. A new level becomes visible after about a second.
-    fn has_known_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
-        self.has_feature(feature)
-    }
-
     /// Refuses an upload of `bytes` while the account's expunged mail takes too much of the
     /// remaining disk space. [`Mailstore::append`] and [`Mailstore::replace`] check this themselves.
     fn check_upload(

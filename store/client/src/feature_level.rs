@@ -49,7 +49,7 @@ impl GroupClient {
 
 impl StoreClient {
     /// True if the cluster is known to have reached the feature's level. Never waits.
-    pub fn has_reached(&self, feature: Feature) -> bool {
+    pub(crate) fn has_reached(&self, feature: Feature) -> bool {
         self.inner.groups.level.0.load(Ordering::Relaxed) >= feature.level()
     }
 

@@ -189,18 +189,7 @@ impl StoreClient {
         let own = std::iter::once(report.to_job_report(source));
         let reports = own.chain(report.other_reports.iter().cloned()).collect();
         let outcomes = self.send_reports(shard, reports).await?;
-        let outcome = JobReportWithDsn::combined_outcome(&outcomes);
-        // The job was deleted meanwhile, together with its DSN. This cannot be a retry of a
-        // successful report, which would have included the other jobs.
-        if let (
-            Some(JobReportOutcome::JobNotFound | JobReportOutcome::ClaimLost),
-            JobReportOutcome::Applied,
-        ) = (outcomes.first(), outcome)
-            && let Some(notice) = &report.dsn
-        {
-            self.enqueue_now(notice, None, None, None).await?;
-        }
-        Ok(outcome)
+        Ok(JobReportWithDsn::combined_outcome(&outcomes))
     }
 
     async fn send_reports(
@@ -261,14 +250,6 @@ fn random_delivery_key(mark: u128) -> DeduplicationKey {
 }
 
 impl MailQueue for StoreClient {
-    fn is_ready(&self) -> StoreFuture<'_, bool> {
-        future::ok(true).boxed()
-    }
-
-    fn has_custody(&self) -> StoreFuture<'_, bool> {
-        future::ok(true).boxed()
-    }
-
     fn enqueue(
         &self,
         mail: OutgoingMessage,

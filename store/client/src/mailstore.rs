@@ -493,8 +493,4 @@ impl Mailstore for StoreClient {
     ) -> StoreFuture<'_, Result<(), CommandRefusal>> {
         self.check_upload_now(account, bytes).boxed()
     }
-
-    fn has_known_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
-        futures::future::ok(self.has_reached(feature)).boxed()
-    }
 }

@@ -103,14 +103,6 @@ impl MemoryCluster {
 }
 
 impl MailQueue for MemoryCluster {
-    fn is_ready(&self) -> StoreFuture<'_, bool> {
-        futures::future::ok(true).boxed()
-    }
-
-    fn has_custody(&self) -> StoreFuture<'_, bool> {
-        futures::future::ok(true).boxed()
-    }
-
     fn enqueue(
         &self,
         mail: OutgoingMessage,

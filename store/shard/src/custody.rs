@@ -1,16 +1,9 @@
 //! Custody of queued mail: whom it is for, who may be told of a failure, and why it is held.
-//!
-//! Everything here needs [`Feature::Custody`](mailrook_types::Feature::Custody). Producers fill the
-//! fields regardless of the level, and the store's clients remove them below it ([`StripCustody`]).
 
 use mailrook_types::{AccountId, Domain, Flags, MailboxName, ReversePath, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, DeliveryJobReport, JobClaimId,
-    NewDeliveryJob, NewQueuedMessage, QueueCommand, QueuedEnvelope, SieveActions,
-    limits::LAST_TEXT_MAX,
-};
+use crate::{DeliveryJobId, DeliveryJobInfo, JobClaimId, QueueCommand, limits::LAST_TEXT_MAX};
 
 /// Facts that decide what happens to a queued message if it cannot be delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,13 +167,6 @@ pub struct UndeliverableTotals {
     pub bytes: u64,
 }
 
-/// Part of a command that may have fields of
-/// [`Feature::Custody`](mailrook_types::Feature::Custody).
-pub trait StripCustody {
-    /// Resets those fields, so that nodes of the previous feature level can decode the value.
-    fn strip_custody(&mut self);
-}
-
 impl QueueCommand {
     /// True if the command has no form below
     /// [`Feature::Custody`](mailrook_types::Feature::Custody), so that it must not be sent there.
@@ -191,69 +177,6 @@ impl QueueCommand {
                 (reports.iter()).any(|report| report.claim == JobClaimId::ADMINISTRATOR)
             }
             _ => false,
-        }
-    }
-}
-
-impl StripCustody for QueueCommand {
-    fn strip_custody(&mut self) {
-        match self {
-            QueueCommand::Enqueue(enqueue) | QueueCommand::EnqueueTransmission { enqueue, .. } => {
-                enqueue.message.strip_custody();
-            }
-            QueueCommand::Report(reports) => reports.iter_mut().for_each(strip_report),
-            QueueCommand::ReportJointly { reports, dsn } => {
-                reports.iter_mut().for_each(strip_report);
-                dsn.strip_custody();
-            }
-            QueueCommand::Hold { jobs, .. } => {
-                *self = QueueCommand::Change {
-                    jobs: std::mem::take(jobs),
-                    change: DeliveryJobAction::Hold,
-                };
-            }
-            QueueCommand::Claim(_)
-            | QueueCommand::Renew { .. }
-            | QueueCommand::Release(_)
-            | QueueCommand::Confirm(_)
-            | QueueCommand::Change { .. }
-            | QueueCommand::Recall(_)
-            | QueueCommand::Edit { .. }
-            | QueueCommand::Expire { .. } => {}
-        }
-    }
-}
-
-impl StripCustody for NewQueuedMessage {
-    fn strip_custody(&mut self) {
-        strip_mail(&mut self.envelope, &mut self.jobs);
-    }
-}
-
-impl<Body> StripCustody for SieveActions<Body> {
-    fn strip_custody(&mut self) {
-        for mail in &mut self.outgoing {
-            strip_mail(&mut mail.envelope, &mut mail.jobs);
-        }
-    }
-}
-
-fn strip_report(report: &mut DeliveryJobReport) {
-    report.undeliverable.clear();
-    report.returned.clear();
-    if let Some(dsn) = &mut report.dsn {
-        dsn.strip_custody();
-    }
-}
-
-fn strip_mail(envelope: &mut QueuedEnvelope, jobs: &mut [NewDeliveryJob]) {
-    envelope.custody = Custody::default();
-    for job in jobs {
-        if job.hold.take().is_some() {
-            job.due = Some(NewDeliveryJob::ON_HOLD);
-        }
-        for recipient in &mut job.recipients {
-            recipient.target = None;
         }
     }
 }

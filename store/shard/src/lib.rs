@@ -66,7 +66,7 @@ pub use contacts::{
 };
 pub use custody::{
     Custody, DirectFiling, ForwardOwner, HoldOwner, HoldReason, JobHold, LocalTarget, SenderTrust,
-    StripCustody, UndeliverableCursor, UndeliverableJob, UndeliverablePage, UndeliverableTotals,
+    UndeliverableCursor, UndeliverableJob, UndeliverablePage, UndeliverableTotals,
 };
 pub use delivery::{
     DeduplicationKey, DeliverCommand, DeliverCommandRecipient, DeliveredMessageLocation,

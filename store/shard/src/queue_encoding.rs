@@ -226,9 +226,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        DeliveryJobAction, DeliveryJobId, DeliveryJobState, DirectFiling, ForwardOwner, HoldOwner,
-        HoldReason, JobClaimId, JobHold, LocalTarget, QueueCommand, QueuedMessageId,
-        QueuedMessageOrigin, SenderTrust, SieveActions, SieveMail, StripCustody,
+        DeliveryJobId, DeliveryJobState, DirectFiling, ForwardOwner, HoldOwner, HoldReason,
+        JobClaimId, JobHold, LocalTarget, QueuedMessageId, QueuedMessageOrigin, SenderTrust,
         TransportRequirements,
     };
 
@@ -379,37 +378,5 @@ mod tests {
         report.undeliverable = vec![(1, "u".to_owned())];
         report.returned = vec![(2, "r".to_owned())];
         assert_bytes(&report, &[head, b"\x02\x01\x04\x01\x01\x01u\x01\x02\x01r"]);
-    }
-
-    #[test]
-    fn stripping_leaves_level_13_values_and_keeps_held_jobs_held() {
-        let mail = |envelope, recipient, job| SieveMail {
-            envelope,
-            jobs: vec![NewDeliveryJob { recipients: vec![recipient], ..job }],
-            body: None,
-        };
-        let (mut with_custody, mut with_target, mut with_hold) = (envelope(), recipient(), job());
-        with_custody.custody.is_journal_due = true;
-        with_target.target = Some(LocalTarget { account: AccountId(7), filing: None });
-        with_hold.hold = Some(hold());
-        let mut actions = SieveActions::<()>::new(1);
-        actions.outgoing = vec![mail(with_custody, with_target, with_hold)];
-        actions.strip_custody();
-        let mut held = job();
-        held.due = Some(NewDeliveryJob::ON_HOLD);
-        assert_eq!(actions.outgoing, [mail(envelope(), recipient(), held)]);
-
-        let mut command = QueueCommand::Report(vec![DeliveryJobReport {
-            undeliverable: vec![(1, String::new())],
-            returned: vec![(2, String::new())],
-            ..report()
-        }]);
-        command.strip_custody();
-        assert_eq!(command, QueueCommand::Report(vec![report()]));
-
-        let (jobs, change) = (vec![JOB], DeliveryJobAction::Hold);
-        let mut command = QueueCommand::Hold { jobs: jobs.clone(), hold: hold() };
-        command.strip_custody();
-        assert_eq!(command, QueueCommand::Change { jobs, change });
     }
 }

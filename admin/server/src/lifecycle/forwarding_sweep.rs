@@ -34,9 +34,6 @@ impl RequestHandler {
     pub fn bind_forwardings(&self) -> BoxFuture<'_, Result<(), AdminError>> {
         Box::pin(async move {
             let directory = &*self.directory;
-            if !self.sieve.can_bind().await? {
-                return Ok(());
-            }
             match STATE.get(directory).await?.as_deref() {
                 Some(DONE) => return Ok(()),
                 Some(_) => {}

@@ -4,9 +4,11 @@ use mailrook_directory::restored as restored_accounts;
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage,
-    shard::{LocalTarget, NewDeliveryJob, QueuedMessageOrigin},
+    shard::{
+        AccountOperation, Forwarding, LocalTarget, NewDeliveryJob, QueuedMessageOrigin,
+        SieveChange, SieveOperation,
+    },
 };
-use mailrook_types::Feature;
 
 use super::*;
 
@@ -296,10 +298,14 @@ pub(super) async fn held_for_bob(server: &Server, lifetime: Duration) -> Outgoin
 #[tokio::test]
 async fn sweep_binds_forwarding_of_an_earlier_release() {
     let server = server_with_users().await;
-    server.twin.set_level(Feature::Custody.level() - 1);
-    done(&server, forward("ann@a.test", "bob@a.test")).await;
-    server.handler.bind_forwardings().await.unwrap();
-    server.twin.set_level(Feature::Custody.level());
+    let [ann, bob] = ["ann@a.test", "bob@a.test"].map(|text| Address::parse(text).unwrap());
+    let ann = server.twin.account_by_address(&ann).await.unwrap().unwrap();
+    let change =
+        SieveChange::SetForwarding(Forwarding { targets: vec![bob], ..Forwarding::default() });
+    let unbound = AccountOperation::Sieve(SieveOperation { if_in_state: None, change });
+    let store: &dyn mailrook_store_api::Mailstore = &server.twin;
+    let mut sequence = store.open_operation_sequence().await.unwrap();
+    store.execute_operation(&mut sequence, ann.id, unbound).await.unwrap().unwrap();
     server.handler.bind_forwardings().await.unwrap();
     replace_bob(&server).await;
     let targets = async || show_ann(&server).await["sieve"]["forwarding"]["targets"].clone();

@@ -317,14 +317,6 @@ async fn a_shard_that_does_not_answer_is_named_and_the_others_are_shown() {
 }
 
 impl MailQueue for Half {
-    fn is_ready(&self) -> StoreFuture<'_, bool> {
-        self.0.is_ready()
-    }
-
-    fn has_custody(&self) -> StoreFuture<'_, bool> {
-        self.0.has_custody()
-    }
-
     fn shards(&self) -> StoreFuture<'_, Vec<ShardId>> {
         async { Ok(vec![AWAY, ShardId(1)]) }.boxed()
     }

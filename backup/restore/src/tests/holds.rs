@@ -5,7 +5,7 @@ use std::time::Duration;
 use mailrook_store_api::{
     OutgoingMessage,
     shard::{
-        EnqueueCommand, HoldOwner, HoldReason, JobHold, NewDeliveryJob, QueueCommand, StripCustody,
+        EnqueueCommand, HoldOwner, HoldReason, JobHold, NewDeliveryJob, QueueCommand,
         TransportRequirements,
     },
 };
@@ -29,22 +29,19 @@ fn restore_queue(level: u32) -> (Vec<Option<HoldReason>>, String) {
         let (now, lifetime) = (Timestamp(cluster.time_ms), Duration::from_secs(3600));
         let mut mail = OutgoingMessage::new_dsn(to, body.into(), needs, "id", now, lifetime);
         mail.jobs[0].due = is_held.then_some(NewDeliveryJob::ON_HOLD);
-        mail.jobs[0].hold = is_held.then(|| JobHold {
+        mail.jobs[0].hold = (is_held && level >= Feature::Custody.level()).then(|| JobHold {
             reason: HoldReason::Rule,
             owner: HoldOwner::Domain(Domain::parse("example.test").unwrap()),
             detail: "phishing".to_owned(),
             since: now,
         });
-        let mut command = QueueCommand::Enqueue(Box::new(EnqueueCommand {
+        let command = QueueCommand::Enqueue(Box::new(EnqueueCommand {
             op: cluster.op(),
             message: mail.to_new_queued_message(source),
             key: None,
             transmission_id: 0,
             claim: None,
         }));
-        if level < Feature::Custody.level() {
-            command.strip_custody();
-        }
         cluster.shard(ONE, &ShardCommand::Queue(command));
     }
     cluster.back_up();
