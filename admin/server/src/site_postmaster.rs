@@ -6,7 +6,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{RecipientResolution, meta_list},
 };
-use mailrook_types::{Address, Domain, Feature};
+use mailrook_types::{Address, Domain};
 
 use crate::request_handler::{AdminError, RequestHandler};
 

@@ -193,12 +193,3 @@ fn a_dry_run_predicts_the_import_at_each_limit() {
     }
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
-
-#[test]
-fn account_import_is_refused_below_feature_level_13() {
-    let dev = Dev::start(&[], &[("MAILROOK_FEATURE_LEVEL_MAX", "12")]);
-    let (code, report, said) = dev.admin_with_input(&["account", "import", "-"], SAMPLES);
-    assert_eq!((code, &*report), (1, ""));
-    assert!(said.contains("needs feature level 13"), "{said}");
-    assert_eq!(dev.end(Signal::TERM), Some(0));
-}

@@ -34,8 +34,8 @@ fn two_of_three_lost_are_recovered_as_the_emergency_page_says() {
 
 #[test]
 #[ignore = "needs --long"]
-fn two_of_three_lost_are_recovered_at_level_15() {
-    expect_level_15(&lose_two_of_three(machines_at_level_15()));
+fn two_of_three_lost_are_recovered_at_level_16() {
+    expect_level_16(&lose_two_of_three(machines_at_level_16()));
 }
 
 fn lose_two_of_three(machines: Machines) -> Site {
@@ -140,8 +140,8 @@ fn all_reverted_at_one_moment_merge_what_they_lost() {
 
 #[test]
 #[ignore = "needs --long"]
-fn all_reverted_at_one_moment_merge_at_level_15() {
-    expect_level_15(&revert_at_one_moment(machines_at_level_15()));
+fn all_reverted_at_one_moment_merge_at_level_16() {
+    expect_level_16(&revert_at_one_moment(machines_at_level_16()));
 }
 
 fn revert_at_one_moment(machines: Machines) -> Site {
@@ -296,9 +296,9 @@ fn lose_site_twice(count: u16) -> Site {
 }
 
 /// Makes three machines. The first has the data of an upgraded cluster whose level is not raised yet.
-fn machines_at_level_15() -> Machines {
+fn machines_at_level_16() -> Machines {
     let mut machines = Machines::new(3);
-    machines.nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "15")];
+    machines.nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "16")];
     machines.start(1);
     machines.nodes[0].stop();
     machines.nodes[0].environment.clear();
@@ -309,9 +309,9 @@ fn machines_at_level_15() -> Machines {
     machines
 }
 
-fn expect_level_15(site: &Site) {
+fn expect_level_16(site: &Site) {
     let status = site.node().json(&["status", "--json"]).unwrap();
-    assert_eq!(status["cluster"]["feature_level"], 15);
+    assert_eq!(status["cluster"]["feature_level"], 16);
 }
 
 /// Starts a standalone server whose latest mail is in no snapshot.

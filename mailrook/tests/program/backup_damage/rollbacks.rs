@@ -78,25 +78,6 @@ fn rollback_of_a_cluster_keeps_both_histories() {
     check_rollback(Site::start());
 }
 
-#[test]
-#[ignore = "needs --system"]
-fn rollback_below_level_15_skips_uids() {
-    let mut machines = Machines::new(1);
-    machines.nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "14")];
-    let mut site = Site::start_on(machines);
-    let [data, old] = ["n1", "old-copy"].map(|name| site.machines.data(name));
-    site.machines.nodes[0].stop();
-    copy(&data, &old);
-    site.serve();
-    site.add_mail();
-    let next = site.inboxes("UIDNEXT");
-    site.machines.nodes[0].stop();
-    copy(&old, &data);
-    site.serve();
-    until_reported(site.node(), "discard their caches");
-    assert!(site.inboxes("UIDNEXT")[0] > next[0]);
-}
-
 fn check_rollback(mut site: Site) {
     let [data, old, away] = ["n1", "old-copy", "away"].map(|name| site.machines.data(name));
     site.machines.nodes[0].stop();
