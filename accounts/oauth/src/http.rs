@@ -4,15 +4,13 @@
 use std::{path::Path, time::Duration};
 
 use bytes::Bytes;
-use hyper::{Request, StatusCode, header};
-use mailrook_net::{HttpError, new_tls_connector, read_ca_file, send_http_request};
-use rustls::{RootCertStore, pki_types::ServerName};
-use thiserror::Error;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-    time::timeout,
+use mailrook_net::{
+    HttpError, new_http_client, new_tls_connector, read_ca_file, send_http_request,
 };
+use reqwest::{Client, StatusCode, header};
+use rustls::RootCertStore;
+use thiserror::Error;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::{HttpUrl, KEYS_BYTES_MAX, TokenVerifierSetupError};
@@ -25,8 +23,6 @@ const BODY_BYTES_MAX: usize = KEYS_BYTES_MAX;
 pub(crate) enum FetchError {
     #[error("request timed out")]
     Timeout,
-    #[error("{0}")]
-    Broken(String),
     #[error(transparent)]
     Http(#[from] HttpError),
     #[error("HTTP status {0}")]
@@ -35,7 +31,7 @@ pub(crate) enum FetchError {
 
 /// HTTP client for URLs of a single scheme, `http` or `https`.
 pub(crate) struct HttpFetcher {
-    tls: Option<TlsConnector>,
+    client: Client,
     timeout: Duration,
 }
 
@@ -60,7 +56,8 @@ impl HttpFetcher {
             true => Some(connector_from_ca_file(ca_file)?),
             false => None,
         };
-        Ok(HttpFetcher { tls, timeout })
+        let client = new_http_client(tls.as_ref(), |client| client.https_only(url.is_tls()));
+        Ok(HttpFetcher { client, timeout })
     }
 
     /// Sends a request, and returns the body of a successful response.
@@ -81,69 +78,35 @@ impl HttpFetcher {
         url: &HttpUrl,
         question: FetchRequest,
     ) -> Result<(StatusCode, Bytes), FetchError> {
-        match timeout(self.timeout, self.connect_and_fetch(url, question)).await {
+        match timeout(self.timeout, self.send(url, question)).await {
             Ok(answer) => answer,
             Err(_) => Err(FetchError::Timeout),
         }
     }
 
-    async fn connect_and_fetch(
+    async fn send(
         &self,
         url: &HttpUrl,
         question: FetchRequest,
     ) -> Result<(StatusCode, Bytes), FetchError> {
-        let stream = TcpStream::connect((url.host(), url.port())).await;
-        let stream = stream.map_err(|error| connection_error("cannot connect", &error))?;
-        match &self.tls {
-            Some(tls) => {
-                let name = ServerName::try_from(url.host().to_owned());
-                let name =
-                    name.map_err(|error| connection_error("invalid TLS server name", &error))?;
-                let stream = tls.connect(name, stream).await;
-                let stream = stream.map_err(|error| connection_error("TLS", &error))?;
-                send_request(stream, url, question).await
+        let request = match question {
+            FetchRequest::Get => self.client.get(url.as_str()),
+            FetchRequest::GetWithToken(token) => self.client.get(url.as_str()).bearer_auth(token),
+            FetchRequest::Form { authorization, body } => {
+                let mut request = self.client.post(url.as_str());
+                if let Some(authorization) = authorization {
+                    request = request.header(header::AUTHORIZATION, authorization);
+                }
+                request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded").body(body)
             }
-            None => send_request(stream, url, question).await,
+        };
+        let answer = send_http_request(request.header(header::ACCEPT, "application/json")).await?;
+        let status = answer.status();
+        match answer.body(BODY_BYTES_MAX).await {
+            Ok(body) => Ok((status, body)),
+            Err(_) if status != StatusCode::OK => Err(FetchError::Status(status)),
+            Err(error) => Err(error.into()),
         }
-    }
-}
-
-fn connection_error(what: &str, error: &dyn std::fmt::Display) -> FetchError {
-    FetchError::Broken(format!("{what}: {error}"))
-}
-
-async fn send_request(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    url: &HttpUrl,
-    question: FetchRequest,
-) -> Result<(StatusCode, Bytes), FetchError> {
-    let (request, body) = match question {
-        FetchRequest::Get => (Request::get(url.path()), String::new()),
-        FetchRequest::GetWithToken(token) => {
-            let request = Request::get(url.path());
-            let request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
-            (request, String::new())
-        }
-        FetchRequest::Form { authorization, body } => {
-            let mut request = Request::post(url.path())
-                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-            if let Some(authorization) = authorization {
-                request = request.header(header::AUTHORIZATION, authorization);
-            }
-            (request, body)
-        }
-    };
-    // Some providers build their issuer from this header, so it is spelled as browsers spell it.
-    let host = url.host_header();
-    let default_port = if url.is_tls() { ":443" } else { ":80" };
-    let host = host.strip_suffix(default_port).unwrap_or(&host);
-    let request = request.header(header::HOST, host).header(header::ACCEPT, "application/json");
-    let answer = send_http_request(stream, request, body.into()).await?;
-    let status = answer.status();
-    match answer.body(BODY_BYTES_MAX).await {
-        Ok(body) => Ok((status, body)),
-        Err(_) if status != StatusCode::OK => Err(FetchError::Status(status)),
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -7,11 +7,12 @@ use std::{
     time::Duration,
 };
 
-use hyper::{Request, StatusCode, body::Bytes, header, http::request::Builder};
-use mailrook_net::{HttpResponse, send_http_request};
+use bytes::Bytes;
+use mailrook_net::{HttpResponse, new_http_client, send_http_request};
 use mailrook_types::UnexpectedReply;
+use reqwest::{Client, Method, RequestBuilder, StatusCode, header};
 use thiserror::Error;
-use tokio::{net::UnixStream, time::timeout};
+use tokio::time::timeout;
 
 use crate::{
     AdminCall, AdminReply, AdminRequest, ConsoleSession, ErrorBody, Pages, RESTORE_BYTES_MAX,
@@ -32,6 +33,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct AdminClient {
     endpoint: Endpoint,
+    http: Client,
 }
 
 #[derive(Clone)]
@@ -68,12 +70,13 @@ impl From<UnexpectedReply> for AdminClientError {
 impl AdminClient {
     /// Creates a client for the server at `socket`.
     pub fn new(socket: &Path) -> AdminClient {
-        AdminClient { endpoint: Endpoint::Socket(socket.to_owned()) }
+        let http = new_http_client(None, |client| client.unix_socket(socket));
+        AdminClient { endpoint: Endpoint::Socket(socket.to_owned()), http }
     }
 
     /// Creates a client for a server on another machine.
     pub fn remote(server: RemoteServer) -> AdminClient {
-        AdminClient { endpoint: Endpoint::Remote(server) }
+        AdminClient { http: server.http_client(), endpoint: Endpoint::Remote(server) }
     }
 
     /// True if all requests go to the server process on this machine.
@@ -83,7 +86,7 @@ impl AdminClient {
 
     /// Returns the name and the role that the server assigns to this client.
     pub async fn session(&self) -> Result<ConsoleSession, AdminClientError> {
-        let sent = self.send_http(Request::get("/v1/session"), Vec::new(), REPLY_BYTES_MAX);
+        let sent = self.send_http(self.request(Method::GET, "/v1/session"), REPLY_BYTES_MAX);
         match timeout(SESSION_TIMEOUT, sent).await {
             Ok(body) => serde_json::from_slice(&body?).map_err(|error| self.unparsable(&error)),
             Err(_) => Err(self.unreachable("the request timed out".to_owned())),
@@ -147,8 +150,10 @@ impl AdminClient {
     }
 
     async fn post_octets(&self, path: &str, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
-        let http = Request::post(path).header(header::CONTENT_TYPE, "application/octet-stream");
-        let sent = self.send_http(http, request, RESTORE_BYTES_MAX);
+        let http = self
+            .request(Method::POST, path)
+            .header(header::CONTENT_TYPE, "application/octet-stream");
+        let sent = self.send_http(http.body(request), RESTORE_BYTES_MAX);
         match timeout(RESTORE_DEADLINE, sent).await {
             Ok(result) => result,
             Err(_) => Err(self.unreachable("the request timed out".to_owned())),
@@ -167,8 +172,8 @@ impl AdminClient {
         content_type: &str,
         body: Vec<u8>,
     ) -> Result<AdminReply, AdminClientError> {
-        let http = Request::post(path).header(header::CONTENT_TYPE, content_type);
-        let reply = self.send_http(http, body, REPLY_BYTES_MAX).await?;
+        let http = self.request(Method::POST, path).header(header::CONTENT_TYPE, content_type);
+        let reply = self.send_http(http.body(body), REPLY_BYTES_MAX).await?;
         AdminReply::from_json(&reply).map_err(|error| self.unparsable(&error))
     }
 
@@ -181,18 +186,25 @@ impl AdminClient {
         }
     }
 
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+        let url = match &self.endpoint {
+            Endpoint::Socket(_) => format!("http://localhost{path}"),
+            Endpoint::Remote(server) => format!("{}{path}", server.url),
+        };
+        self.http.request(method, url)
+    }
+
     /// Sends a request, and returns the body of a successful response. The future is boxed so that
     /// the HTTP client is compiled here, and not in each crate that awaits a request.
     fn send_http(
         &self,
-        request: Builder,
-        body: Vec<u8>,
+        request: RequestBuilder,
         reply_bytes_max: usize,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, AdminClientError>> + Send + '_>> {
         Box::pin(async move {
             let response = match &self.endpoint {
-                Endpoint::Socket(path) => send_to_socket(path, request, body.into()).await,
-                Endpoint::Remote(server) => server.send(request, body.into()).await,
+                Endpoint::Socket(_) => send_to_socket(request).await,
+                Endpoint::Remote(server) => server.send(request).await,
             };
             let response = response.map_err(|why| self.unreachable(why))?;
             let status = response.status();
@@ -246,26 +258,21 @@ impl AdminClient {
     }
 }
 
-async fn send_to_socket(
-    path: &Path,
-    request: Builder,
-    body: Bytes,
-) -> Result<HttpResponse, String> {
-    let stream = UnixStream::connect(path).await;
-    let stream = stream.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => "the socket does not exist; is the server running?".to_owned(),
-        io::ErrorKind::ConnectionRefused => "the server is not running".to_owned(),
-        io::ErrorKind::PermissionDenied => {
-            "permission denied; run this as root or as the server's user".to_owned()
-        }
-        _ => error.to_string(),
-    })?;
-    let mut request = request.header(header::HOST, "localhost");
+async fn send_to_socket(mut request: RequestBuilder) -> Result<HttpResponse, String> {
     if let Some(uid) = crate::login_uid("self") {
         request = request.header(crate::LOGIN_UID_HEADER, uid);
     }
-    let response = send_http_request(stream, request, body).await;
-    response.map_err(|error| error.to_string())
+    let response = send_http_request(request).await;
+    response.map_err(|error| match error.find::<io::Error>().map(io::Error::kind) {
+        Some(io::ErrorKind::NotFound) => {
+            "the socket does not exist; is the server running?".to_owned()
+        }
+        Some(io::ErrorKind::ConnectionRefused) => "the server is not running".to_owned(),
+        Some(io::ErrorKind::PermissionDenied) => {
+            "permission denied; run this as root or as the server's user".to_owned()
+        }
+        _ => error.to_string(),
+    })
 }
 
 /// True if serde has rejected a field or variant. Requests are typed, so only another release does.

@@ -2,19 +2,14 @@
 
 use std::{fmt, io, time::Duration};
 
-use hyper::{
-    body::Bytes,
-    header::{self, HeaderValue},
-    http::request::Builder,
-};
-use mailrook_net::{HttpResponse, HttpUrl, Trust, send_http_request};
-use rustls::{CertificateError, pki_types::ServerName};
-use tokio::{net::TcpStream, time::timeout};
+use mailrook_net::{HttpError, HttpResponse, HttpUrl, Trust, new_http_client, send_http_request};
+use reqwest::{Client, RequestBuilder};
+use rustls::CertificateError;
 
 use crate::Secret;
 
-/// Timeout for the TCP connection, and separately for the TLS handshake. Covers three lost packets.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the TCP connection and the TLS handshake. Covers three lost packets.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Advice to show if the URL points to a different service, or nothing is listening there.
 pub(crate) const PORT_ADVICE: &str = "use https and the port of admin.listen_tls, usually 8443";
@@ -73,43 +68,29 @@ pub struct RemoteServer {
 }
 
 impl RemoteServer {
-    /// Sends a request over a new connection. An error describes the cause and suggests a fix.
-    pub(crate) async fn send(&self, request: Builder, body: Bytes) -> Result<HttpResponse, String> {
-        let url = &self.url.0;
-        let mut bearer = HeaderValue::try_from(format!("Bearer {}", self.token.reveal()))
-            .map_err(|_| "the token contains control characters")?;
-        bearer.set_sensitive(true);
-        let request =
-            request.header(header::HOST, url.host_header()).header(header::AUTHORIZATION, bearer);
-        let stream = connect(TcpStream::connect((url.host(), url.port()))).await?;
-        stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        let response = if url.is_tls() {
-            let name = ServerName::try_from(url.host().to_owned());
-            let name = name.map_err(|error| error.to_string())?;
-            let stream = connect(self.trust.connector().connect(name, stream)).await?;
-            send_http_request(stream, request, body).await
-        } else {
-            send_http_request(stream, request, body).await
-        };
-        response.map_err(|error| {
-            format!(
-                "no valid response ({error}); either the connection broke and the request may \
-                 have taken effect, or this is another service: {PORT_ADVICE}"
-            )
-        })
+    /// Creates a client that trusts this server's CAs.
+    pub(crate) fn http_client(&self) -> Client {
+        let tls = self.trust.connector();
+        new_http_client(Some(&tls), |client| client.connect_timeout(CONNECT_TIMEOUT))
+    }
+
+    /// Sends a request with the token. An error describes the cause and suggests a fix.
+    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<HttpResponse, String> {
+        if self.token.reveal().contains(char::is_control) {
+            return Err("the token contains control characters".to_owned());
+        }
+        let response = send_http_request(request.bearer_auth(self.token.reveal())).await;
+        response.map_err(|error| explain(&error))
     }
 }
 
-/// Runs one step of connection setup, subject to the connect timeout.
-async fn connect<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    match timeout(CONNECT_TIMEOUT, step).await {
-        Ok(result) => result.map_err(|error| explain(&error)),
-        Err(_) => Err("the connection timed out; does a firewall block the port?".to_owned()),
-    }
-}
-
-fn explain(error: &io::Error) -> String {
-    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+fn explain(error: &HttpError) -> String {
+    let io_kind = error.find::<io::Error>().map(io::Error::kind);
+    match error.find::<rustls::Error>() {
+        _ if !error.is_connect() => format!(
+            "no valid response ({error}); either the connection broke and the request may \
+             have taken effect, or this is another service: {PORT_ADVICE}"
+        ),
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         )) => {
@@ -120,11 +101,14 @@ fn explain(error: &io::Error) -> String {
             format!("the server's certificate is invalid: {cause}")
         }
         Some(cause) => format!("the TLS handshake failed ({cause}); {PORT_ADVICE}"),
-        None if error.kind() == io::ErrorKind::ConnectionRefused => {
+        None if io_kind == Some(io::ErrorKind::ConnectionRefused) => {
             "connection refused; is the server running, with this port in admin.listen_tls?"
                 .to_owned()
         }
-        None => error.to_string(),
+        None if error.is_timeout() => {
+            "the connection timed out; does a firewall block the port?".to_owned()
+        }
+        None => error.root_cause(),
     }
 }
 

@@ -7,13 +7,15 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use hyper::{header, http::request::Builder};
-use mailrook_net::{HttpError, HttpResponse, new_tls_connector, send_http_request};
-use rustls::{RootCertStore, pki_types::ServerName};
+use mailrook_net::{
+    HttpError, HttpResponse, new_http_client, new_tls_connector, send_http_request,
+};
+use reqwest::{
+    Client, Method, RequestBuilder, Url,
+    dns::{Addrs, Name, Resolving},
+};
+use rustls::RootCertStore;
 use thiserror::Error;
-use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::TlsConnector;
 
 use crate::{
     DnsName,
@@ -26,8 +28,9 @@ pub const HTTPS_PORT: u16 = 443;
 /// Default port of `http` URLs (RFC 9110 §4.2.1).
 pub const HTTP_PORT: u16 = 80;
 
-/// Connect timeout per address, short enough to leave time for the next address.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for the lookup, the connection and TLS. The addresses of a family share it, so that a
+/// dead one leaves time for the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Maximum number of addresses tried per address family.
 const ADDRESSES_MAX: usize = 2;
@@ -54,16 +57,22 @@ pub enum HttpsError {
 
 impl From<HttpError> for HttpsError {
     fn from(error: HttpError) -> HttpsError {
-        HttpsError::Failed(error.to_string())
+        if let Some(lookup_error) = error.find::<HttpsError>() {
+            return lookup_error.clone();
+        }
+        match error.find::<rustls::Error>() {
+            Some(rustls::Error::InvalidCertificate(why)) => {
+                HttpsError::Certificate(format!("{why:?}").chars().take(200).collect())
+            }
+            _ if error.is_timeout() => HttpsError::Timeout,
+            _ => HttpsError::Failed(error.to_string()),
+        }
     }
 }
 
 /// HTTPS client that resolves names with DNSSEC and can restrict the addresses it connects to.
-pub struct HttpsClient {
-    resolver: Arc<dyn Resolve>,
-    tls: TlsConnector,
-    is_address_allowed: fn(IpAddr) -> bool,
-}
+#[derive(Clone)]
+pub struct HttpsClient(Client);
 
 impl HttpsClient {
     /// Creates a client that trusts `roots` and connects only to addresses for which `is_address_allowed` is true.
@@ -73,59 +82,45 @@ impl HttpsClient {
     pub fn new(
         resolver: Arc<dyn Resolve>,
         roots: Arc<RootCertStore>,
-        may_go_to: fn(IpAddr) -> bool,
+        is_address_allowed: fn(IpAddr) -> bool,
     ) -> Result<HttpsClient, rustls::Error> {
-        Ok(HttpsClient { resolver, tls: new_tls_connector(roots)?, is_address_allowed: may_go_to })
+        let resolver = FilteringResolver { resolver, is_address_allowed };
+        Ok(HttpsClient(new_http_client(Some(&new_tls_connector(roots)?), |client| {
+            client.dns_resolver(resolver).connect_timeout(CONNECT_TIMEOUT)
+        })))
     }
 
-    /// Sends a request to a host. The caller applies the timeout.
+    /// Sends a request, to which `build` may add header fields and a body. The caller checks the
+    /// scheme, and applies the timeout.
     ///
     /// # Errors
     /// Fails if no response is received. An HTTP error status is returned as a response.
-    pub async fn send_request(
+    pub async fn send(
         &self,
-        host: &DnsName,
-        port: u16,
-        request: Builder,
-        body: Bytes,
+        method: Method,
+        url: &str,
+        build: impl FnOnce(RequestBuilder) -> RequestBuilder,
     ) -> Result<HttpResponse, HttpsError> {
-        let request = request.header(header::HOST, authority(host, port, HTTPS_PORT));
-        let name = ServerName::try_from(host.as_str().to_owned());
-        let name =
-            name.map_err(|_| HttpsError::Failed("the name is not a valid host name".to_owned()))?;
-        let stream = self.connect(host, port).await?;
-        let stream = self.tls.connect(name, stream).await.map_err(|error| {
-            let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
-            match inner {
-                Some(rustls::Error::InvalidCertificate(why)) => {
-                    HttpsError::Certificate(format!("{why:?}").chars().take(200).collect())
-                }
-                _ => HttpsError::Failed(format!("TLS: {error}")),
-            }
-        })?;
-        Ok(send_http_request(stream, request, body).await?)
+        // An IP address would bypass the resolver, and with it the check of addresses.
+        let url = Url::parse(url).ok().filter(|url| url.domain().is_some());
+        let url = url.ok_or_else(|| HttpsError::Failed("the URL has no host name".to_owned()))?;
+        Ok(send_http_request(build(self.0.request(method, url))).await?)
     }
+}
 
-    /// Sends a request without TLS, for `http:` URLs. The caller applies the timeout.
-    ///
-    /// # Errors
-    /// Fails if no response is received. An HTTP error status is returned as a response.
-    pub async fn send_plain_request(
-        &self,
-        host: &DnsName,
-        port: u16,
-        request: Builder,
-        body: Bytes,
-    ) -> Result<HttpResponse, HttpsError> {
-        let request = request.header(header::HOST, authority(host, port, HTTP_PORT));
-        let stream = self.connect(host, port).await?;
-        Ok(send_http_request(stream, request, body).await?)
-    }
+/// Resolver that returns only allowed addresses.
+#[derive(Clone)]
+struct FilteringResolver {
+    resolver: Arc<dyn Resolve>,
+    is_address_allowed: fn(IpAddr) -> bool,
+}
 
-    async fn connect(&self, host: &DnsName, port: u16) -> Result<TcpStream, HttpsError> {
+impl FilteringResolver {
+    async fn addresses(&self, host: &str) -> Result<Vec<SocketAddr>, HttpsError> {
+        let host = DnsName::parse(host).map_err(|error| HttpsError::Failed(error.to_string()))?;
         let (v6, v4) = tokio::join!(
-            self.resolver.lookup(host, QueryType::Aaaa),
-            self.resolver.lookup(host, QueryType::A)
+            self.resolver.lookup(&host, QueryType::Aaaa),
+            self.resolver.lookup(&host, QueryType::A)
         );
         let mut why = HttpsError::Failed(
             "the host has no address to which connections are allowed".to_owned(),
@@ -135,28 +130,23 @@ impl HttpsClient {
             match lookup {
                 Ok(answer) => {
                     let allowed = answer.addresses().filter(|ip| (self.is_address_allowed)(*ip));
-                    addresses.extend(allowed.take(ADDRESSES_MAX));
+                    // The port comes from the URL.
+                    addresses.extend(allowed.take(ADDRESSES_MAX).map(|ip| SocketAddr::new(ip, 0)));
                 }
                 Err(error) if error.is_not_found() => {}
                 Err(error) => why = HttpsError::Lookup(error),
             }
         }
-        for address in addresses {
-            let connect = TcpStream::connect(SocketAddr::new(address, port));
-            match timeout(CONNECT_TIMEOUT, connect).await {
-                Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => why = HttpsError::Failed(format!("cannot connect: {error}")),
-                Err(_) => why = HttpsError::Timeout,
-            }
-        }
-        Err(why)
+        if addresses.is_empty() { Err(why) } else { Ok(addresses) }
     }
 }
 
-/// Returns the `Host` header value, omitting the default port (RFC 9110 §7.2).
-fn authority(host: &DnsName, port: u16, default_port: u16) -> String {
-    match port == default_port {
-        true => host.as_str().to_owned(),
-        false => format!("{host}:{port}"),
+impl reqwest::dns::Resolve for FilteringResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let resolver = self.clone();
+        Box::pin(async move {
+            let addresses: Addrs = Box::new(resolver.addresses(name.as_str()).await?.into_iter());
+            Ok(addresses)
+        })
     }
 }

@@ -54,7 +54,10 @@ pub use certificate::{
     TlsCertificateError,
 };
 pub use clock::TlsClock;
-pub use http::{HttpError, HttpResponse, new_tls_connector, send_http_request};
+pub use http::{
+    HttpError, HttpResponse, http_client_builder, new_http_client, new_tls_connector,
+    send_http_request,
+};
 pub use http_server::serve_http;
 pub use http_url::HttpUrl;
 pub use limits::{

@@ -25,9 +25,18 @@ pub(crate) enum HookError {
     #[error(transparent)]
     Protocol(#[from] MilterProtocolError),
     #[error(transparent)]
-    Http(#[from] HttpError),
+    Http(HttpError),
     #[error("HTTP status {0}")]
     Status(u16),
     #[error("cannot parse the filter's reply: {0}")]
     InvalidAnswer(String),
+}
+
+impl From<HttpError> for HookError {
+    fn from(error: HttpError) -> HookError {
+        match error.is_connect() {
+            true => HookError::Connect(io::Error::other(error.root_cause())),
+            false => HookError::Http(error),
+        }
+    }
 }

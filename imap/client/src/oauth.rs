@@ -13,10 +13,10 @@ use aws_lc_rs::{
 };
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use futures::future::BoxFuture;
-use hyper::{Request, StatusCode, header};
-use mailrook_net::{HttpUrl, send_http_request};
+use mailrook_net::{HttpError, HttpUrl, new_http_client, send_http_request};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
+use reqwest::{Client, StatusCode, header};
 use rustls::pki_types::{PrivatePkcs8KeyDer, pem::PemObject};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use url::form_urlencoded::Serializer;
 
 use crate::{
     ClientError, Endpoint, Result, Secret, Security, Trust,
-    connection::{Connection, establish},
+    connection::establish,
     error::{BACKOFF_DEFAULT, printable},
 };
 
@@ -48,7 +48,7 @@ const MICROSOFT_SCOPE: &str = "https://outlook.office365.com/.default";
 pub struct TokenSource {
     grant: Grant,
     url: HttpUrl,
-    trust: OnceLock<Trust>,
+    client: OnceLock<Client>,
     /// Tokens with their renewal times, by [`TokenSource::cache_key`].
     cache: Mutex<HashMap<String, (Secret, Instant)>>,
 }
@@ -116,7 +116,7 @@ impl TokenSource {
         Ok(TokenSource {
             grant,
             url: HttpUrl::parse(url)?,
-            trust: OnceLock::new(),
+            client: OnceLock::new(),
             cache: Mutex::default(),
         })
     }
@@ -158,20 +158,23 @@ impl TokenSource {
     }
 
     async fn request(&self, user: &str, scope: &str) -> Result<(Secret, Duration)> {
-        let security = match self.url.is_tls() {
-            true => Security::Tls(self.trust.get_or_init(Trust::system).clone()),
-            false => Security::Plaintext,
+        let client = self.client.get_or_init(|| {
+            let tls = self.url.is_tls().then(|| Trust::system().connector());
+            new_http_client(tls.as_ref(), |client| client)
+        });
+        let request = (client.post(self.url.as_str()))
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(self.form(user, scope)?);
+        let failed = |error: HttpError| match error.find::<rustls::Error>() {
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                ClientError::InvalidCertificate(error.to_string())
+            }
+            _ => ClientError::Temporary(error.root_cause()),
         };
-        let endpoint = Endpoint::new(self.url.host(), self.url.port(), security);
-        let form = self.form(user, scope)?;
+        // Supplies the timeout, and the server's name in errors.
+        let endpoint = Endpoint::new(self.url.host(), self.url.port(), Security::Plaintext);
         let (status, body) = establish(&endpoint, async {
-            let stream = Connection::open(&endpoint).await?.into_raw().stream;
-            let request = Request::post(self.url.path())
-                .header(header::HOST, self.url.host_header())
-                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-            let failed = |error: mailrook_net::HttpError| ClientError::Temporary(error.to_string());
-            let response = send_http_request(stream, request, form.into()).await;
-            let response = response.map_err(failed)?;
+            let response = send_http_request(request).await.map_err(failed)?;
             let status = response.status();
             let body = response.body(RESPONSE_BYTES_MAX).await.map_err(failed)?;
             Ok((status, body))

@@ -56,6 +56,9 @@ fn admin_token_is_limited_to_its_role_until_revoked() {
 
     expect(site("status").env_remove("MAILROOK_ADMIN_CA_FILE"), 3, "not from a trusted CA");
     let closed = HeldPorts::take(1);
+    // A proxy in the environment never sees the token.
+    let proxy = format!("http://127.0.0.1:{}", closed.base);
+    expect(site("admin whoami").env("ALL_PROXY", proxy).env("NO_PROXY", ""), 0, "");
     for (port, text) in [
         (dev.port("https"), "not from the admin API"),
         (dev.port("imap"), "TLS handshake failed"),

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{HeaderMap, Request, Response, StatusCode, header, http::uri::Scheme};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use mailrook_net::{new_tls_connector, send_http_request};
+use mailrook_net::{new_http_client, new_tls_connector, send_http_request};
 use parking_lot::Mutex;
-use rustls::{RootCertStore, pki_types::ServerName};
-use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::TlsConnector;
+use reqwest::Client;
+use rustls::RootCertStore;
+use tokio::time::timeout;
 
 /// Request timeout. CAs respond within seconds, even under load.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,7 +21,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// HTTP client that talks to the CA for one certificate order.
 #[derive(Clone)]
 pub(crate) struct AuthorityClient {
-    tls: TlsConnector,
+    http: Client,
     retry_after: Arc<Mutex<Option<SystemTime>>>,
     /// Status of the last request; `None` if it got no response.
     status: Arc<Mutex<Option<StatusCode>>>,
@@ -31,7 +31,7 @@ impl AuthorityClient {
     /// Creates a client that trusts the CAs in `roots`.
     pub(crate) fn new(roots: &Arc<RootCertStore>) -> Result<AuthorityClient, rustls::Error> {
         Ok(AuthorityClient {
-            tls: new_tls_connector(Arc::clone(roots))?,
+            http: new_http_client(Some(&new_tls_connector(Arc::clone(roots))?), |client| client),
             retry_after: Arc::default(),
             status: Arc::default(),
         })
@@ -70,22 +70,8 @@ impl AuthorityClient {
         if uri.scheme() != Some(&Scheme::HTTPS) {
             return Err(format!("{uri} is not an https URL"));
         }
-        let authority = uri.authority().ok_or_else(|| format!("{uri} has no host"))?;
-        let host = authority.host().trim_matches(['[', ']']).to_owned();
-        let port = authority.port_u16().unwrap_or(443);
-        let server = |what: &str, error: &dyn std::fmt::Display| format!("{what} {host}: {error}");
-        let stream = TcpStream::connect((host.as_str(), port)).await;
-        let stream = stream.map_err(|error| server("cannot connect to", &error))?;
-        let name = ServerName::try_from(host.clone());
-        let name = name.map_err(|error| server("invalid TLS server name", &error))?;
-        let stream = self.tls.connect(name, stream).await;
-        let stream = stream.map_err(|error| server("TLS handshake failed with", &error))?;
-
-        let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut builder = Request::builder()
-            .method(parts.method)
-            .uri(path)
-            .header(header::HOST, authority.as_str());
+        let host = uri.host().unwrap_or_default();
+        let mut builder = self.http.request(parts.method, uri.to_string());
         if let Some(kind) = parts.headers.get(header::CONTENT_TYPE) {
             builder = builder.header(header::CONTENT_TYPE, kind);
         }
@@ -93,12 +79,12 @@ impl AuthorityClient {
             Ok(body) => body.to_bytes(),
             Err(never) => match never {},
         };
-        let answer = send_http_request(stream, builder, body).await;
-        let answer = answer.map_err(|error| server("no response from", &error))?;
+        let answer = send_http_request(builder.body(body)).await;
+        let answer = answer.map_err(|error| format!("no response from {host}: {error}"))?;
         let (status, headers) = (answer.status(), answer.headers().clone());
         *self.status.lock() = Some(status);
         let body = answer.body(BODY_BYTES_MAX).await;
-        let body = body.map_err(|error| server("incomplete response from", &error))?;
+        let body = body.map_err(|error| format!("incomplete response from {host}: {error}"))?;
         if !status.is_success() {
             *self.retry_after.lock() = retry_after(&headers);
             // An ACME error would be JSON (RFC 7807), so this response comes from a proxy in front

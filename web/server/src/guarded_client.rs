@@ -3,12 +3,12 @@
 //!
 //! To prevent SSRF, only public hosts on the standard web ports are contacted. The IP address that
 //! is checked is the one that is connected to, so no DNS answer can point into a private network.
-//! The client keeps no cookies and follows no redirects.
+//! The client keeps no cookies, uses no proxy and follows no redirects.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::{HeaderMap, Method, Request};
+use hyper::{HeaderMap, Method};
 use mailrook_dns::{
     DnsName, Resolve,
     https::{HTTP_PORT, HTTPS_PORT, HttpsClient},
@@ -17,7 +17,7 @@ use mailrook_net::{HttpResponse, is_internet_address};
 use rustls::RootCertStore;
 use thiserror::Error;
 use tokio::time::timeout;
-use url::{Host, Position, Url};
+use url::{Host, Url};
 
 /// Maximum URL length: the minimum that RFC 9110 §4.1 recommends supporting.
 const URL_BYTES_MAX: usize = 8_000;
@@ -28,7 +28,7 @@ const POST_TIMEOUT: Duration = Duration::from_secs(15);
 /// HTTP client that contacts only public hosts. Clones are cheap.
 #[derive(Clone)]
 pub struct GuardedClient {
-    client: Arc<HttpsClient>,
+    client: HttpsClient,
     is_port_allowed: fn(u16) -> bool,
 }
 
@@ -72,7 +72,7 @@ impl GuardedClient {
         is_port_allowed: fn(u16) -> bool,
     ) -> Result<GuardedClient, rustls::Error> {
         Ok(GuardedClient {
-            client: Arc::new(HttpsClient::new(resolver, roots, is_address_allowed)?),
+            client: HttpsClient::new(resolver, roots, is_address_allowed)?,
             is_port_allowed,
         })
     }
@@ -110,24 +110,18 @@ impl GuardedClient {
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<HttpResponse, OutboundError> {
-        let (host, port) = self.destination(url).ok_or(OutboundError::BadUrl)?;
-        let target = &url[Position::BeforePath..Position::AfterQuery];
-        let mut request = Request::builder().method(method).uri(target);
-        *request.headers_mut().ok_or(OutboundError::BadUrl)? = headers;
-        let client = &self.client;
-        let response = match url.scheme() {
-            "https" => client.send_request(&host, port, request, body).await,
-            _ => client.send_plain_request(&host, port, request, body).await,
-        };
-        response.map_err(|error| {
+        let host = self.destination(url).ok_or(OutboundError::BadUrl)?;
+        let response =
+            self.client.send(method, url.as_str(), |request| request.headers(headers).body(body));
+        response.await.map_err(|error| {
             // Only the host is logged: the rest of the URL may be a secret.
             tracing::debug!(%host, %error, "outbound HTTP request failed");
             OutboundError::Unreachable
         })
     }
 
-    /// Host and port of a URL that may be requested.
-    fn destination(&self, url: &Url) -> Option<(DnsName, u16)> {
+    /// Host of a URL that may be requested.
+    fn destination(&self, url: &Url) -> Option<DnsName> {
         let Host::Domain(host) = url.host()? else {
             return None;
         };
@@ -137,6 +131,6 @@ impl GuardedClient {
             && url.username().is_empty()
             && url.password().is_none()
             && url.as_str().len() <= URL_BYTES_MAX;
-        is_allowed.then_some((DnsName::parse(host).ok()?, port))
+        is_allowed.then_some(DnsName::parse(host).ok()?)
     }
 }

@@ -14,10 +14,10 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use hyper::StatusCode;
 use mailrook_config::{JwksConfig, OauthConfig, TokenVerificationConfig, WebmailSignOnConfig};
 use mailrook_types::{Timestamp, percent_encode};
 use parking_lot::Mutex;
+use reqwest::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;

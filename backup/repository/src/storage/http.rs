@@ -1,28 +1,25 @@
-//! HTTP client for `object_store`, built on the libraries that the rest of the program uses.
+//! HTTP client for `object_store`, with our CAs, a limit on responses, and timeouts that grow with
+//! the size of a transfer.
 
-use std::{fmt::Display, path::Path, sync::Arc, time::Duration};
+use std::{fmt::Display, path::Path, time::Duration};
 
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Limited};
-use hyper_rustls::HttpsConnector;
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector as TcpConnector},
-    rt::TokioExecutor,
-};
-use mailrook_net::{new_tls_connector, trusted_roots};
+use mailrook_net::{http_client_builder, new_tls_connector, trusted_roots};
 use object_store::{
     ClientOptions,
     client::{
-        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-        HttpResponse, HttpResponseBody, HttpService,
+        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+        HttpResponseBody, HttpService,
     },
 };
+use reqwest::{Client, header::CONTENT_LENGTH};
 use tokio::time::timeout;
 
 use crate::BackupError;
 
-/// TCP connect timeout, excluding the TLS handshake.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the TCP connection and the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Base timeout of a request; transfer time is added to it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum transfer rate assumed for timeouts. At this rate a pack takes several minutes.
@@ -32,7 +29,7 @@ const RESPONSE_BYTES_MAX: usize = 2 << 30;
 
 /// HTTP connector for the S3-compatible store.
 #[derive(Clone, Debug)]
-pub(super) struct BucketConnector(Client<HttpsConnector<TcpConnector>, HttpRequestBody>);
+pub(super) struct BucketConnector(Client);
 
 impl BucketConnector {
     /// Creates a connector that trusts the CAs in `ca_file`, or else the system CAs. `target` names
@@ -47,12 +44,8 @@ impl BucketConnector {
         };
         let roots = trusted_roots(ca_file).map_err(|error| refused(&error))?;
         let tls = new_tls_connector(roots).map_err(|error| refused(&error))?;
-        let mut tcp = TcpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        tcp.set_nodelay(true);
-        let connector = HttpsConnector::from((tcp, Arc::clone(tls.config())));
-        Ok(BucketConnector(Client::builder(TokioExecutor::new()).build(connector)))
+        let client = http_client_builder(Some(&tls)).connect_timeout(CONNECT_TIMEOUT).build();
+        Ok(BucketConnector(client.map_err(|error| refused(&error))?))
     }
 }
 
@@ -68,19 +61,15 @@ impl HttpService for BucketConnector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let late = |_| HttpError::new(HttpErrorKind::Timeout, TooSlow);
         let sent = request.body().content_length() as u64;
-        let response = timeout(time_for(sent), self.0.request(request))
-            .await
-            .map_err(late)?
-            .map_err(|error| {
-                let kind = if error.is_connect() {
-                    HttpErrorKind::Connect
-                } else {
-                    HttpErrorKind::Interrupted
-                };
-                HttpError::new(kind, error)
-            })?;
+        let response = timeout(time_for(sent), HttpService::call(&self.0, request)).await;
+        let response = response.map_err(late)?.map_err(|error| match error.kind() {
+            HttpErrorKind::Connect | HttpErrorKind::Timeout => error,
+            // The store may have acted, so only idempotent requests are retried.
+            _ => HttpError::new(HttpErrorKind::Interrupted, error),
+        })?;
         let (head, body) = response.into_parts();
-        let received = hyper::body::Body::size_hint(&body).lower();
+        let length = head.headers.get(CONTENT_LENGTH);
+        let received = length.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(0);
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect();
         let body = timeout(time_for(received), body)
             .await

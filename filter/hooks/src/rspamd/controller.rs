@@ -7,18 +7,18 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hyper::{Request, header};
-use mailrook_config::{HookAddressConfig, HookConfig};
+use mailrook_config::HookConfig;
 use mailrook_net::{load_secret, read_secret, send_http_request};
 use mailrook_types::TrainingLabel;
+use reqwest::Method;
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch},
     time::{sleep, timeout},
 };
 use tracing::warn;
 
-use super::header_value;
-use crate::{HookSetupError, address::connect, error::HookError};
+use super::{RspamdEndpoint, header_value};
+use crate::{HookSetupError, error::HookError};
 
 /// Capacity of the queue: several hundred typical messages.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
@@ -46,7 +46,7 @@ type QueuedMessage = (TrainingLabel, Bytes, OwnedSemaphorePermit);
 #[derive(Debug)]
 pub struct RspamdController {
     hook: String,
-    address: HookAddressConfig,
+    endpoint: RspamdEndpoint,
     timeout: Duration,
     password_file: Option<PathBuf>,
     room: Arc<Semaphore>,
@@ -63,7 +63,7 @@ impl RspamdController {
     /// # Errors
     /// Fails if the password file cannot be read.
     pub fn new(settings: &HookConfig) -> Result<Option<RspamdController>, HookSetupError> {
-        let Some(address) = settings.controller.clone() else {
+        let Some(address) = &settings.controller else {
             return Ok(None);
         };
         let password_file = settings.controller_password_file.as_ref();
@@ -78,7 +78,7 @@ impl RspamdController {
         let (sender, receiver) = mpsc::unbounded_channel();
         Ok(Some(RspamdController {
             hook: settings.name.clone(),
-            address,
+            endpoint: RspamdEndpoint::new(address),
             timeout: settings.timeout.0,
             password_file: password_file.cloned(),
             room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
@@ -162,12 +162,11 @@ impl RspamdController {
             TrainingLabel::Junk => "/learnspam",
             TrainingLabel::Good => "/learnham",
         };
-        let mut request = Request::post(path).header(header::HOST, "rspamd");
+        let mut request = self.endpoint.request(Method::POST, path);
         if let Some(Ok(password)) = self.password_file.as_deref().map(read_secret) {
             request = request.header("Password", header_value(&password));
         }
-        let stream = connect(&self.address).await.map_err(HookError::Connect)?;
-        let reply = send_http_request(stream, request, message).await?;
+        let reply = send_http_request(request.body(message)).await?;
         let status = reply.status();
         if status.is_success() {
             return Ok(());
@@ -183,6 +182,8 @@ impl RspamdController {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_config::HookAddressConfig;
+
     use super::*;
     use crate::testing::{Filter, milter_at};
 

@@ -9,10 +9,10 @@ mod rspamd_reply;
 use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
-use hyper::{Request, StatusCode, header, http::request::Builder};
 use mailrook_config::{HookAddressConfig, HookConfig};
-use mailrook_net::{load_secret, read_secret, send_http_request};
+use mailrook_net::{load_secret, new_http_client, read_secret, send_http_request};
 use mailrook_types::ReversePath;
+use reqwest::{Client, Method, RequestBuilder, StatusCode, header};
 use tokio::time::timeout;
 
 use crate::{
@@ -36,11 +36,38 @@ const MESSAGE_OFFSET: &str = "Message-Offset";
 
 /// Checks whether rspamd responds.
 pub(crate) async fn ping(address: &HookAddressConfig) -> Result<(), HookError> {
-    exchange(address, Request::get("/ping"), Bytes::new(), 0).await.map(drop)
+    exchange(RspamdEndpoint::new(address).request(Method::GET, "/ping"), 0).await.map(drop)
+}
+
+/// HTTP client for the address of a worker or controller.
+#[derive(Debug)]
+struct RspamdEndpoint {
+    http: Client,
+    origin: String,
+}
+
+impl RspamdEndpoint {
+    fn new(address: &HookAddressConfig) -> RspamdEndpoint {
+        match address {
+            HookAddressConfig::Tcp { .. } => RspamdEndpoint {
+                http: new_http_client(None, |client| client),
+                origin: format!("http://{address}"),
+            },
+            HookAddressConfig::Unix(path) => RspamdEndpoint {
+                http: new_http_client(None, |client| client.unix_socket(path.as_path())),
+                origin: "http://localhost".to_owned(),
+            },
+        }
+    }
+
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+        self.http.request(method, format!("{}{path}", self.origin)).header(header::HOST, "rspamd")
+    }
 }
 
 /// Client of one rspamd server.
 pub(crate) struct RspamdClient {
+    endpoint: RspamdEndpoint,
     place: HookAddressConfig,
     timeout: Duration,
     password_file: Option<PathBuf>,
@@ -62,6 +89,7 @@ impl RspamdClient {
             })?;
         }
         Ok(RspamdClient {
+            endpoint: RspamdEndpoint::new(&settings.address),
             place: settings.address.clone(),
             timeout: settings.timeout.0,
             password_file: settings.password_file.clone(),
@@ -79,7 +107,7 @@ impl RspamdClient {
         size_max: usize,
     ) -> Result<HookVerdict, HookError> {
         let request = self.request(client, sender, recipients, id);
-        let asked = exchange(&self.place, request, octets, size_max);
+        let asked = exchange(request.body(octets), size_max);
         let answer = timeout(self.timeout, asked).await;
         let (answer, rewritten) = answer.map_err(|_| HookError::Timeout)??;
         let mut verdict = parse_reply(&answer).map_err(HookError::InvalidAnswer)?;
@@ -101,12 +129,14 @@ impl RspamdClient {
         sender: &MailFrom,
         recipients: &[RcptTo],
         id: &str,
-    ) -> Builder {
+    ) -> RequestBuilder {
         let from = match &sender.reverse_path {
             ReversePath::Null => String::new(),
             ReversePath::Address(address) => address.to_string(),
         };
-        let mut request = Request::post("/checkv2")
+        let mut request = self
+            .endpoint
+            .request(Method::POST, "/checkv2")
             .header("Queue-Id", id)
             .header("MTA-Name", client.hostname.as_str())
             .header("Helo", header_value(&client.helo))
@@ -142,13 +172,10 @@ impl RspamdClient {
 
 /// Sends a request. Returns the reply and the rewritten message, if any.
 async fn exchange(
-    address: &HookAddressConfig,
-    request: Builder,
-    body: Bytes,
+    request: RequestBuilder,
     size_max: usize,
 ) -> Result<(Bytes, Option<Bytes>), HookError> {
-    let stream = crate::address::connect(address).await.map_err(HookError::Connect)?;
-    let answer = send_http_request(stream, request.header(header::HOST, "rspamd"), body).await?;
+    let answer = send_http_request(request).await?;
     if answer.status() != StatusCode::OK {
         return Err(HookError::Status(answer.status().as_u16()));
     }

@@ -5,13 +5,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hyper::{Request, Uri, header};
-use mailrook_dns::{
-    DnsName, Resolve,
-    https::{HTTPS_PORT, HttpsClient},
-};
+use mailrook_dns::{Resolve, https::HttpsClient};
 use mailrook_net::is_internet_address;
 use mailrook_routing::tlsrpt::TlsReportFile;
+use reqwest::{Method, Url, header};
 use rustls::RootCertStore;
 use tokio::time::timeout;
 
@@ -37,13 +34,13 @@ impl HttpsReportPoster {
     }
 
     async fn send_post(&self, url: &str, file: Bytes) -> Result<(), String> {
-        let url: Uri = url.parse().map_err(|error| format!("{error}"))?;
-        let host = url.host().ok_or("the URL has no host")?;
-        let host = DnsName::parse(host).map_err(|error| error.to_string())?;
-        let port = url.port_u16().unwrap_or(HTTPS_PORT);
-        let path = url.path_and_query().map_or("/", |path| path.as_str());
-        let request = Request::post(path).header(header::CONTENT_TYPE, TlsReportFile::CONTENT_TYPE);
-        let answer = self.0.send_request(&host, port, request, file).await;
+        if !Url::parse(url).is_ok_and(|url| url.scheme() == "https") {
+            return Err("not an https URL".to_owned());
+        }
+        let answer = self.0.send(Method::POST, url, |request| {
+            request.header(header::CONTENT_TYPE, TlsReportFile::CONTENT_TYPE).body(file)
+        });
+        let answer = answer.await;
         let status = answer.map_err(|error| error.to_string())?.status();
         match status.is_success() {
             true => Ok(()),
@@ -58,5 +55,25 @@ impl ReportPoster for HttpsReportPoster {
             let posted = timeout(TIMEOUT, self.send_post(url, file)).await;
             posted.unwrap_or_else(|_| Err("the request timed out".to_owned()))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_test_dns::FakeResolver;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn ip_literal_cannot_bypass_the_address_check() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let roots = Arc::new(RootCertStore::empty());
+        let poster = HttpsReportPoster::new(Arc::new(FakeResolver::new()), roots).unwrap();
+        for host in ["127.0.0.1", "0x7f.1", "2130706433", "[::ffff:127.0.0.1]"] {
+            let posted = poster.post(&format!("https://{host}:{port}/"), Bytes::new()).await;
+            assert_eq!(posted, Err("the URL has no host name".to_owned()), "{host}");
+        }
     }
 }

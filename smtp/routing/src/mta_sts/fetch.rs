@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hyper::{Request, StatusCode, header};
 use mailrook_dns::{
     DnsName,
     https::{HTTPS_PORT, HttpsClient, HttpsError},
     resolve::Resolve,
 };
+use reqwest::{Method, StatusCode, header};
 use rustls::RootCertStore;
 use tokio::time::timeout;
 
@@ -62,9 +62,8 @@ impl HttpsPolicyFetcher {
         let broken = |what: &str| HttpsError::Failed(what.to_owned());
         let host =
             domain.with_prefix("mta-sts").map_err(|_| broken("the domain name is too long"))?;
-        let request = Request::get(PATH);
-        let response = self.client.send_request(&host, self.port, request, Bytes::new());
-        let answer = response.await?;
+        let url = format!("https://{host}:{}{PATH}", self.port);
+        let answer = self.client.send(Method::GET, &url, |request| request).await?;
         if answer.status() != StatusCode::OK {
             return Err(HttpsError::Status(answer.status().as_u16()));
         }

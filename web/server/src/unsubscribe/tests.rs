@@ -188,6 +188,7 @@ async fn the_list_gets_the_post_and_nothing_of_the_reader() {
     lines.sort_unstable();
     let expected = [
         "POST /202?token=a%2Fb HTTP/1.1",
+        "accept: */*",
         "connection: close",
         "content-length: 26",
         "content-type: application/x-www-form-urlencoded",
