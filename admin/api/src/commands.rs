@@ -552,17 +552,6 @@ operations! {
             });
         }
 
-        /// Changes an account's address.
-        AccountRename { from: Address, to: Address } => {
-            operation: write "account-rename" in Accounts;
-            call: account_rename -> AccountInfo;
-            reply: Account { account, .. } => account;
-            permission: Manage;
-            targets: [Target::Subject(from), Target::Subject(to)];
-            audit: true;
-            subject: Some(format!("{from} to {to}"));
-        }
-
         /// Enables or disables logins to an account.
         AccountEnable { address: Address, enabled: bool } => {
             operation: write "account-enable" in Accounts;

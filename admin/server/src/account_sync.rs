@@ -43,8 +43,7 @@ impl RequestHandler {
     /// entry.
     pub(super) async fn check_not_synced(&self, request: &AdminRequest) -> Result<(), AdminError> {
         let (address, is_managed, remedy) = match request {
-            AdminRequest::AccountRename { from, .. }
-            | AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, .. }) => {
+            AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, .. }) => {
                 let is_synced = self.synced_account(from).await?.is_some();
                 (from, is_synced, "change its address in LDAP")
             }

@@ -41,10 +41,7 @@ impl RequestHandler {
                 owners.push((address.to_string(), PolicySubject::Account(record.id)));
                 vec![&address.domain]
             }
-            AdminRequest::AccountRename { from, to }
-            | AdminRequest::Lifecycle(AccountRename { from, to, .. })
-                if from.domain != to.domain =>
-            {
+            AdminRequest::Lifecycle(AccountRename { from, to, .. }) if from.domain != to.domain => {
                 let record = self.directory.account_by_address(from).await?;
                 Vec::from_iter(record.map(|_| &from.domain))
             }

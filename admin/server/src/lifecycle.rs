@@ -16,7 +16,9 @@ mod references;
 mod subscription_sweep;
 mod unfinished_renames;
 
-use mailrook_admin_api::{AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest};
+use mailrook_admin_api::{
+    AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest, RESTORE_STAGING_PREFIX,
+};
 use mailrook_directory::subaddress::subaddress_owner;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
@@ -57,9 +59,15 @@ impl RequestHandler {
                 LifecycleReply::DomainRename(self.advance_domain_rename(from, to).await?)
             }
             LifecycleRequest::AccountRename { from, to, keep_old_address } => {
+                let is_restored = from.local.as_str().starts_with(RESTORE_STAGING_PREFIX);
                 let command =
                     |from, to| MetaCommand::RenameAccountWithAlias { from, to, keep_old_address };
-                return self.rename_account(from, to, command).await;
+                let renamed = self.rename_account(from, to, command).await?;
+                // The restore is complete; its forwardings work by address without the sweep.
+                if is_restored && let Err(error) = self.request_forwarding_sweep().await {
+                    tracing::warn!(%error, "cannot schedule the binding of forwarding targets");
+                }
+                return Ok(renamed);
             }
             LifecycleRequest::AccountOffboard(request) => {
                 LifecycleReply::Offboarding(self.offboard(by, &request).await?)

@@ -12,13 +12,12 @@ use mailrook_types::Timestamp;
 pub(crate) fn check_request(request: &AdminRequest) -> Result<(), String> {
     match request {
         // A restored account gets the address that it had.
-        AdminRequest::AccountRename { from, .. }
+        AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, .. })
             if from.local.as_str().starts_with(RESTORE_STAGING_PREFIX) =>
         {
             Ok(())
         }
         AdminRequest::AccountAdd { address, .. }
-        | AdminRequest::AccountRename { to: address, .. }
         | AdminRequest::Lifecycle(LifecycleRequest::AccountRename { to: address, .. })
         | AdminRequest::Delegation(DelegationRequest::TeamAdd { address, .. }) => {
             new_address::check(address)

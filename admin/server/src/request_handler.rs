@@ -7,8 +7,8 @@ use mailrook_account_sync::service::SyncService;
 use mailrook_admin_api::{
     AccountInfo, AccountLocation, AccountUsage, AdminReply, AdminRequest, AliasInfo, ClusterStatus,
     ErasureReport, FIRST_PASSWORD, HistoryRange, LocalClusterView, MailboxInfo, MetricHistory,
-    Overview, PasswordInfo, PasswordScope, RESTORE_STAGING_PREFIX, ReloadResult, Secret, Section,
-    ServerHealth, ServerStatus, ShardVerification,
+    Overview, PasswordInfo, PasswordScope, ReloadResult, Secret, Section, ServerHealth,
+    ServerStatus, ShardVerification,
 };
 pub(crate) use mailrook_admin_host::AdminError;
 use mailrook_admin_host::{
@@ -480,16 +480,6 @@ impl RequestHandler {
                     }
                 }
                 Ok(removed)
-            }
-            AdminRequest::AccountRename { from, to } => {
-                let is_restored = from.local.as_str().starts_with(RESTORE_STAGING_PREFIX);
-                let command = |from, to| MetaCommand::RenameAccount { from, to };
-                let renamed = self.rename_account(from, to, command).await?;
-                // The restore is complete; its forwardings work by address without the sweep.
-                if is_restored && let Err(error) = self.request_forwarding_sweep().await {
-                    tracing::warn!(%error, "cannot schedule the binding of forwarding targets");
-                }
-                Ok(renamed)
             }
             AdminRequest::AccountEnable { address, enabled } => {
                 Box::pin(self.set_enabled(Operator::SITE, &address, enabled)).await

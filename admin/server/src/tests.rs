@@ -438,7 +438,7 @@ async fn an_account_from_its_beginning_to_its_end() {
     assert_eq!(nowhere, json!({"refused": "other.test is not a local domain"}));
 
     let renamed = server
-        .ask(json!({"command": "account-rename", "from": "user1@example.test", "to": "new@example.test"}))
+        .ask(json!({"command": "lifecycle", "operation": "account-rename", "from": "user1@example.test", "to": "new@example.test"}))
         .await;
     assert_eq!(
         (&renamed["account"]["user"], &renamed["account"]["id"]),
@@ -684,9 +684,12 @@ async fn each_reply_is_read_as_what_it_is() {
         rights: "lrte".to_owned(),
     };
     assert_eq!(shares, [given]);
-    let rename = |to: &str| AdminRequest::AccountRename {
-        from: address.clone(),
-        to: to.to_owned().try_into().unwrap(),
+    let rename = |to: &str| {
+        AdminRequest::Lifecycle(mailrook_admin_api::LifecycleRequest::AccountRename {
+            from: address.clone(),
+            to: to.to_owned().try_into().unwrap(),
+            keep_old_address: false,
+        })
     };
     let reply = server.client.call(&rename("one@other.test")).await;
     assert!(matches!(reply, Err(AdminClientError::Refused(_))), "{reply:?}");

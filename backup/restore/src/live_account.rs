@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminCall, AdminRequest, MailboxInfo, MailboxShare, Pages, PasswordScope, QUOTA_UNLIMITED,
-    RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
+    AdminCall, AdminRequest, LifecycleRequest, MailboxInfo, MailboxShare, Pages, PasswordScope,
+    QUOTA_UNLIMITED, RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
 };
 use mailrook_admin_host::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, CredentialScope, SecondFactor, meta_query};
@@ -103,7 +103,8 @@ impl<'c> LiveAccount<'c> {
         // Rename last: a restore that is retried after the rename does not touch the account's
         // settings.
         self.server.send(AdminRequest::account_enable(address(), record.enabled))?;
-        self.server.send(AdminRequest::account_rename(address(), record.address.clone()))?;
+        let rename = LifecycleRequest::account_rename(address(), record.address.clone(), false);
+        self.server.send(rename)?;
         Ok(())
     }
 

@@ -13,8 +13,7 @@ impl ScopedHandler<'_> {
     pub(super) async fn check_routes(&self, request: &AdminRequest) -> Result<(), AdminError> {
         match request {
             AdminRequest::DomainCatchAll { domain, .. } => self.check_catch_all(domain).await,
-            AdminRequest::AccountRename { from, to }
-            | AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, to, .. }) => {
+            AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, to, .. }) => {
                 self.check_seniority(from, to).await
             }
             AdminRequest::SievePut { script, .. } => self.check_redirects(script).await,

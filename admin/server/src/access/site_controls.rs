@@ -33,8 +33,7 @@ impl ScopedHandler<'_> {
     pub(super) async fn check_site_controls(&self, request: &AdminRequest) -> CheckResult {
         let (address, to, verb) = match request {
             AdminRequest::AccountRemove { address, .. } => (address, None, "removing"),
-            AdminRequest::AccountRename { from, to }
-            | AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, to, .. }) => {
+            AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, to, .. }) => {
                 (from, Some(to), "renaming")
             }
             AdminRequest::Lifecycle(LifecycleRequest::AddressRelease { address }) => {

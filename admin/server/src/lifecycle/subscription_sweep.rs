@@ -74,8 +74,7 @@ impl RequestHandler {
     pub(crate) async fn bind_names_before(&self, request: &AdminRequest) -> Result<(), AdminError> {
         let needs_sweep = matches!(
             request,
-            AdminRequest::AccountRename { .. }
-                | AdminRequest::AccountRemove { .. }
+            AdminRequest::AccountRemove { .. }
                 | AdminRequest::Lifecycle(
                     LifecycleRequest::AccountRename { .. } | LifecycleRequest::DomainRename { .. }
                 )

@@ -52,7 +52,7 @@ async fn display_name_is_listed_follows_a_rename_and_goes_with_the_account() {
 
     let refused = set_name(&server, BOB, "Bob\u{1b}[2J").await;
     assert!(refused["refused"].as_str().unwrap().contains("U+001B"));
-    let rename = json!({"command": "account-rename", "from": BOB, "to": "rob@a.test"});
+    let rename = json!({"command": "lifecycle", "operation": "account-rename", "from": BOB, "to": "rob@a.test"});
     server.ask(rename).await;
     assert_eq!(show(&server, "rob@a.test").await["name"], "Bob Stone");
     for command in ["account-remove", "account-add"] {

@@ -139,7 +139,7 @@ async fn the_steps_of_a_restore_link_the_account_under_its_new_id() {
     for request in [
         json!({"command": "restore", "user": staged, "step": step}),
         json!({"command": "account-enable", "address": staged, "enabled": true}),
-        json!({"command": "account-rename", "from": staged, "to": ANN}),
+        json!({"command": "lifecycle", "operation": "account-rename", "from": staged, "to": ANN}),
     ] {
         // A scheduled sync may come between any two steps.
         assert!(!site.is_refused(&request).await, "{request}");

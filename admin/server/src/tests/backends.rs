@@ -120,7 +120,8 @@ async fn a_rename_never_changes_the_login_name_at_a_back_end() {
     ] {
         let home = json!({"command": "account-home", "address": from, "backend": backend, "login": login, "force": true});
         server.ask(home).await;
-        let rename = json!({"command": "account-rename", "from": from, "to": to});
+        let rename =
+            json!({"command": "lifecycle", "operation": "account-rename", "from": from, "to": to});
         let reply = server.ask(rename).await;
         match refusal {
             Some(text) => assert!(reply["refused"].to_string().contains(text), "{reply}"),

@@ -63,7 +63,7 @@ async fn existing_address_beats_a_subaddress() {
 #[tokio::test]
 async fn subaddress_targets_follow_a_rename_and_keep_their_delimiter() {
     let server = site().await;
-    server.ask(json!({"command": "account-rename", "from": at("ann"), "to": at("bea")})).await;
+    server.ask(json!({"command": "lifecycle", "operation": "account-rename", "from": at("ann"), "to": at("bea")})).await;
     assert_eq!(reached(&server, "team").await, "ann-marie/y bea/x");
     let refusal = set(&server, "+").await.to_string();
     assert!(refusal.contains("the alias team@a.test"), "{refusal}");
@@ -79,7 +79,10 @@ async fn freed_address_is_no_subaddress_of_somebody_else() {
     let alias = json!({"command": "alias-add", "address": lena, "targets": [at("ann-marie")]});
     for (add, free) in [
         (&account, json!({"command": "account-remove", "address": lena})),
-        (&account, json!({"command": "account-rename", "from": lena, "to": at("lena")})),
+        (
+            &account,
+            json!({"command": "lifecycle", "operation": "account-rename", "from": lena, "to": at("lena")}),
+        ),
         (&alias, json!({"command": "alias-remove", "address": lena, "targets": []})),
     ] {
         let server = site().await;
@@ -108,7 +111,7 @@ async fn freed_address_is_no_subaddress_of_somebody_else() {
 #[tokio::test]
 async fn rename_is_refused_if_it_would_turn_a_freed_target_into_a_subaddress() {
     let (server, shop) = (site().await, at("ann-shop"));
-    let rename = json!({"command": "account-rename", "from": at("ann"), "to": at("anna")});
+    let rename = json!({"command": "lifecycle", "operation": "account-rename", "from": at("ann"), "to": at("anna")});
     for request in [
         json!({"command": "alias-add", "address": shop, "targets": [at("ann-marie")]}),
         json!({"command": "alias-add", "address": at("team"), "targets": [shop]}),

@@ -102,7 +102,7 @@ async fn account_gets_the_legal_hold_of_its_new_domain() {
     let server = site().await;
     server.run("account-add", json!({"address": "cy@b.test"})).await;
     server.run("legal-hold/set", of_domain()).await;
-    server.run("account-rename", json!({"from": BOB, "to": "bob@a.test"})).await;
+    server.run("lifecycle/account-rename", json!({"from": BOB, "to": "bob@a.test"})).await;
     assert!(server.enforces("bob@a.test").await);
     // The LDAP sync renames in transactions.
     let (account, to) = (server.id_of("cy@b.test").await, Address::parse("cy@a.test").unwrap());

@@ -87,9 +87,9 @@ async fn rename_leaves_an_alias_only_on_request() {
     let server = server_with_users().await;
     let keep = json!({"from": "ann@a.test", "to": "anna@a.test", "keep_old_address": true});
     done(&server, lifecycle("account-rename", keep)).await;
-    // The released request leaves no alias.
-    let released = json!({"command": "account-rename", "from": "bob@a.test", "to": "rob@a.test"});
-    done(&server, released).await;
+    // By default, a rename leaves no alias.
+    let plain = json!({"command": "lifecycle", "operation": "account-rename", "from": "bob@a.test", "to": "rob@a.test"});
+    done(&server, plain).await;
     assert_eq!(
         done(&server, json!({"command": "alias-list"})).await["aliases"],
         json!([{"alias": "ann@a.test", "targets": ["anna@a.test"]},
@@ -275,7 +275,7 @@ async fn offboarding_refuses_a_forwarding_that_reaches_nobody() {
 /// Renames Bob to Rob, and gives his address to a new account.
 async fn replace_bob(server: &Server) {
     for request in [
-        json!({"command": "account-rename", "from": "bob@a.test", "to": "rob@a.test"}),
+        json!({"command": "lifecycle", "operation": "account-rename", "from": "bob@a.test", "to": "rob@a.test"}),
         lifecycle("address-release", json!({"address": "bob@a.test"})),
         json!({"command": "account-add", "address": "bob@a.test", "password": null}),
     ] {
@@ -391,7 +391,7 @@ async fn stuck_journal_report_is_shown_after_its_archive_is_renamed_or_removed()
         server.twin.enqueue(mail, None, None).await.unwrap();
     }
     for request in [
-        json!({"command": "account-rename", "from": "bob@a.test", "to": "rob@a.test"}),
+        json!({"command": "lifecycle", "operation": "account-rename", "from": "bob@a.test", "to": "rob@a.test"}),
         journal("remove", "rob@a.test"),
         json!({"command": "account-remove", "address": "rob@a.test"}),
     ] {

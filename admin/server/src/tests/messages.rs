@@ -264,7 +264,10 @@ async fn a_journal_follows_its_account_and_keeps_it_from_removal() {
     assert!(journal("remove", "in@archive.test").await["refused"].is_string());
 
     let new = "archive@b.test";
-    (server.ask(json!({"command": "account-rename", "from": BOB, "to": new}))).await;
+    (server.ask(
+        json!({"command": "lifecycle", "operation": "account-rename", "from": BOB, "to": new}),
+    ))
+    .await;
     let list = server.ask(json!({"command": "journal", "operation": "list"})).await;
     assert_eq!(
         list["journal_reply"]["journals"],

@@ -74,7 +74,7 @@ async fn earlier_subscription_follows_a_rename_that_precedes_the_sweep() {
     let subscribe = account_operation::subscribe(inbox("ann"), true);
     let written = store.write_account(&mut sequence, bob, subscribe).await;
     written.unwrap().unwrap();
-    let rename = json!({"command": "account-rename", "from": "ann@a.test", "to": "anna@a.test"});
+    let rename = json!({"command": "lifecycle", "operation": "account-rename", "from": "ann@a.test", "to": "anna@a.test"});
     done(&server, rename).await;
     let names = server.handler.shared_subscriptions(bob).list(None).await;
     assert!(names.unwrap().contains(&inbox("anna")));

@@ -173,7 +173,7 @@ async fn limits_are_inherited_separately_and_follow_the_account() {
     assert_eq!(site.enforced(ANN).await, (Some(1000), Some(10)));
     assert_eq!(site.enforced(BOB).await, (None, Some(10)));
 
-    let rename = json!({"command": "account-rename", "from": BOB, "to": "bob@a.test"});
+    let rename = json!({"command": "lifecycle", "operation": "account-rename", "from": BOB, "to": "bob@a.test"});
     site.ask(rename).await;
     assert_eq!(site.enforced("bob@a.test").await, (Some(1000), Some(10)));
     let accounts = json!([{"address": "new@a.test", "quota_messages": 0}]);

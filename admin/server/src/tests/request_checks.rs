@@ -11,7 +11,6 @@ async fn new_address_with_an_invisible_character_is_refused() {
     for request in [
         json!({"command": "account-add", "address": bad, "password": null}),
         json!({"command": "account-import", "accounts": [{"address": bad}], "dry_run": false}),
-        json!({"command": "account-rename", "from": ann, "to": bad}),
         json!({"command": "lifecycle", "operation": "account-rename", "from": ann, "to": bad, "keep_old_address": true}),
         json!({"command": "alias-add", "address": bad, "targets": [ann]}),
         json!({"command": "alias-add", "address": "all@a.test", "targets": [ann, bad]}),

@@ -255,7 +255,7 @@ async fn staged_account_is_a_problem_until_it_is_renamed() {
     step(&server, disabled_account()).await;
     let problems = crate::unfinished_restores(&server.twin).await;
     assert!(matches!(&problems[..], [problem] if problem.about == USER), "{problems:?}");
-    server.ask(json!({"command": "account-rename", "from": USER, "to": "b@example.test"})).await;
+    server.ask(json!({"command": "lifecycle", "operation": "account-rename", "from": USER, "to": "b@example.test"})).await;
     assert_eq!(crate::unfinished_restores(&server.twin).await, []);
 }
 

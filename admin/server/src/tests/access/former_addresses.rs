@@ -93,7 +93,7 @@ async fn domain_role_cannot_release_or_move_an_account_out_of_an_enforced_rule()
         rename(&site, BOB, ROB, false).await;
         let token = site.token(&grant(Role::Domain, Some(&["a.test", "b.test"]))).await;
         for (id, body) in [
-            ("account-rename", json!({"from": ROB, "to": "rob@b.test"})),
+            ("lifecycle/account-rename", json!({"from": ROB, "to": "rob@b.test"})),
             ("lifecycle/address-release", json!({"address": BOB})),
         ] {
             let (status, reply) = site.call(&token, id, &body).await;

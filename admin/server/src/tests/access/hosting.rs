@@ -76,7 +76,7 @@ async fn account_limit_stops_additions_imports_team_mailboxes_renames_and_restor
     for (id, body) in [
         ("account-add", json!({"address": new})),
         ("delegation/team-add", json!({"address": new, "members": ["peer@own.test"]})),
-        ("account-rename", json!({"from": "peer@other.test", "to": new})),
+        ("lifecycle/account-rename", json!({"from": "peer@other.test", "to": new})),
     ] {
         caller.assert_refused(id, body, "limit reached").await;
     }
@@ -132,7 +132,7 @@ async fn restore_borrows_the_unallocated_storage() {
     let quota = json!({"address": staged, "quota_bytes": 1500});
     caller.get("account-quota", quota).await;
     let rename = json!({"from": staged, "to": "back@own.test"});
-    caller.get("account-rename", rename).await;
+    caller.get("lifecycle/account-rename", rename).await;
     assert_eq!(caller.usage().await["allocated_bytes"], sum + 1500);
 }
 
@@ -250,11 +250,9 @@ async fn account_under_a_control_of_the_site_is_neither_removed_nor_renamed() {
         let root = caller.site.token(&RoleGrant::SITE).await;
         assert_eq!(caller.site.call(&root, control, &body).await.0, 200);
         let rename = json!({"from": peer, "to": "new@own.test"});
-        for (id, body) in [
-            ("account-remove", json!({"address": peer})),
-            ("account-rename", rename.clone()),
-            ("lifecycle/account-rename", rename),
-        ] {
+        for (id, body) in
+            [("account-remove", json!({"address": peer})), ("lifecycle/account-rename", rename)]
+        {
             caller.assert_denied(id, body, "requires the site role").await;
         }
     }
@@ -340,9 +338,10 @@ async fn account_cannot_leave_a_journaled_or_suspended_domain() {
         caller.site.run(control, body).await;
         let rename = |to: &str| json!({"from": "peer@own.test", "to": to});
         let away = rename("new@other.test");
-        let denied = caller.assert_denied("account-rename", away, "requires the site role");
+        let denied =
+            caller.assert_denied("lifecycle/account-rename", away, "requires the site role");
         denied.await;
-        caller.get("account-rename", rename("new@own.test")).await;
+        caller.get("lifecycle/account-rename", rename("new@own.test")).await;
     }
 }
 
@@ -373,7 +372,7 @@ async fn unmoved_account_stays_under_its_domains_journal_and_rules_during_a_rena
     let step = directory.command(MetaCommand::RenameDomain { from, to });
     step.await.unwrap();
     let away = json!({"from": "peer@own.test", "to": "new@other.test"});
-    let denied = caller.assert_denied("account-rename", away, "renaming peer@own.test");
+    let denied = caller.assert_denied("lifecycle/account-rename", away, "renaming peer@own.test");
     denied.await;
     for recipient in ["peer@own.test", "peer@new.test", "via@other.test"] {
         let test = json!({"message": {"sender": "eve@spam.test", "recipient": recipient}});
@@ -450,7 +449,7 @@ async fn rename_cannot_escape_an_enforced_rule() {
         rule["rule"]["conditions"] = json!({side: pattern});
         caller.site.run("rule/add", rule).await;
         let rename = json!({"from": "peer@own.test", "to": to});
-        let (found, reply) = caller.call("account-rename", &rename).await;
+        let (found, reply) = caller.call("lifecycle/account-rename", &rename).await;
         assert_eq!(found, status, "{side} {pattern}, {to}: {reply}");
     }
 }

@@ -50,7 +50,7 @@ async fn older_account_may_move_into_the_site_domain() {
     let token = site.token(&role).await;
     let caller = Caller { site, token };
     let rename = json!({"from": "old@acme.test", "to": "old@own.test"});
-    caller.get("account-rename", rename).await;
+    caller.get("lifecycle/account-rename", rename).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -122,7 +122,7 @@ async fn smtp_login_is_protected_if_its_rights_exceed_the_role() {
         site.configure(&format!(
             "[[smtp_client]]\npreset = 'device'\nlogins = ['{BOB}', 'later@own.test']\n{rights}"
         ));
-        site.run("account-rename", json!({"from": BOB, "to": "rob@own.test"})).await;
+        site.run("lifecycle/account-rename", json!({"from": BOB, "to": "rob@own.test"})).await;
         let token = site.token(&grant(Role::Domain, Some(&["own.test"]))).await;
         for (id, body) in [
             ("account-add", json!({"address": "later@own.test"})),
@@ -140,7 +140,11 @@ async fn only_the_site_role_releases_an_address_that_the_configuration_names() {
     site.configure("[[rewrite]]\nfrom = 'x@other.test'\nto = 'Bob+x@own.test'");
     let token = site.token(&grant(Role::Domain, Some(&["own.test"]))).await;
     for (address, expected) in [(BOB, 403), (ANN, 200)] {
-        site.run("account-rename", json!({"from": address, "to": format!("new.{address}")})).await;
+        site.run(
+            "lifecycle/account-rename",
+            json!({"from": address, "to": format!("new.{address}")}),
+        )
+        .await;
         let body = json!({"address": address});
         let (status, reply) = site.call(&token, "lifecycle/address-release", &body).await;
         assert_eq!(status, expected, "{address}: {reply}");

@@ -122,7 +122,7 @@ async fn settings_of_another_node_protect_even_unused_addresses() {
     caller.assert_protected(PEER, "root user").await;
     for (id, body) in [
         ("account-add", json!({"address": "new@own.test"})),
-        ("account-rename", json!({"from": USER, "to": "new@own.test"})),
+        ("lifecycle/account-rename", json!({"from": USER, "to": "new@own.test"})),
     ] {
         caller.assert_denied(id, body, "the site role").await;
     }

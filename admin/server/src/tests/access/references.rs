@@ -176,7 +176,7 @@ async fn restore(site: &Site, removed: &AccountRecord) -> bool {
     for step in [create, RestoreStep::MarkRestored { origin }] {
         site.run("restore", json!({"user": staged, "step": step})).await;
     }
-    if is_held(site, "account-rename", json!({"from": staged, "to": BOB})).await {
+    if is_held(site, "lifecycle/account-rename", json!({"from": staged, "to": BOB})).await {
         site.run("account-remove", json!({"address": staged})).await;
         return false;
     }
@@ -219,7 +219,7 @@ async fn references_survive_rename_move_removal_and_reuse() {
                 (site_naming_bob(reference).await, format!("{reference:?}, {next:?}"));
             assert!(reference.applies_to(&site, BOB).await, "{row}");
             if let Some(to) = next {
-                site.run("account-rename", json!({"from": BOB, "to": to})).await;
+                site.run("lifecycle/account-rename", json!({"from": BOB, "to": to})).await;
                 assert_eq!(reference.applies_to(&site, to).await, reach.follows_to(to), "{row}");
             } else {
                 remove(&site, BOB).await;
@@ -258,7 +258,7 @@ async fn smtp_login_passes_on_only_by_command_or_a_new_entry() {
     let logins = Reference::Setting("smtp_client.logins", LOGINS);
     for is_by_command in [true, false] {
         let site = site_naming_bob(logins).await;
-        site.run("account-rename", json!({"from": BOB, "to": RENAMED})).await;
+        site.run("lifecycle/account-rename", json!({"from": BOB, "to": RENAMED})).await;
         let found = site
             .run(
                 "lifecycle/address-settings",

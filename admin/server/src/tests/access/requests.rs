@@ -130,8 +130,7 @@ impl Generator<'_> {
         match (self.id, field) {
             ("account-add" | "delegation/team-add", "address") | (_, "to") => "new@own.test",
             // `user` is journaled.
-            ("account-remove", "address")
-            | ("account-rename" | "lifecycle/account-rename", "from") => "peer@own.test",
+            ("account-remove", "address") | ("lifecycle/account-rename", "from") => "peer@own.test",
             ("alias-add" | "alias-remove", "address") | (_, "alias") => "list@own.test",
             (_, "grantee" | "members" | "with" | "targets" | "forward_to" | "hand_over_to") => {
                 "peer@own.test"

@@ -73,14 +73,13 @@ async fn named_address_is_held_on_every_way_until_it_is_released() {
             redirect(&site, referrer, "Bob+x@a.test").await;
         }
         // The former owner may return, and nothing names the address that it leaves.
-        site.run("account-rename", json!({"from": BOB, "to": ROB})).await;
-        site.run("account-rename", json!({"from": ROB, "to": BOB})).await;
+        site.run("lifecycle/account-rename", json!({"from": BOB, "to": ROB})).await;
+        site.run("lifecycle/account-rename", json!({"from": ROB, "to": BOB})).await;
         site.run("account-add", json!({"address": ROB})).await;
         site.run("account-remove", json!({"address": BOB})).await;
         let account = json!({"address": BOB});
         for (id, body) in [
             ("account-add", json!({"address": "BOB@a.test"})),
-            ("account-rename", json!({"from": ROB, "to": BOB})),
             ("lifecycle/account-rename", json!({"from": ROB, "to": BOB})),
             ("alias-add", json!({"address": BOB, "targets": [ROB]})),
             ("delegation/team-add", json!({"address": BOB, "members": [ROB]})),
@@ -145,7 +144,7 @@ async fn renamed_master_stays_bound_and_protected_until_the_site_rebinds_it() {
     let site = &caller.site;
     site.set_masters(&[old]);
     site.run("account-add", json!({"address": old})).await;
-    site.run("account-rename", json!({"from": old, "to": new})).await;
+    site.run("lifecycle/account-rename", json!({"from": old, "to": new})).await;
     site.run("lifecycle/address-release", json!({"address": old})).await;
     site.run("account-add", json!({"address": old})).await;
     site.handler.publish_site_addresses().await.unwrap();

@@ -113,7 +113,7 @@ sending/hold {"address": "$USER"}
   site sending/hold {"address": "$USER"}
   sending/hold {"address": "$USER"}
   sending/release {"address": "$USER"}
-  account-rename {"from": "$USER", "to": "$NEW"}
+  lifecycle/account-rename {"from": "$USER", "to": "$NEW"}
   account-remove {"address": "$USER"}
 mail member@far.test $USER
   site queue-change {"jobs": ["$JOB"], "change": "hold"}
@@ -124,10 +124,10 @@ mail member@far.test $USER
   queue-change {"jobs": ["$JOB"], "change": "bounce"}
   queue-change {"jobs": ["$JOB"], "change": "delete"}
 site journal/add {"to": "intake@archive.test", "account": "$USER"}
-  account-rename {"from": "$USER", "to": "$NEW"}
+  lifecycle/account-rename {"from": "$USER", "to": "$NEW"}
   account-remove {"address": "$USER"}
 site journal/add {"to": "intake@archive.test", "domain": "$HOME"}
-  account-rename {"from": "$USER", "to": "moved@second.test"}
+  lifecycle/account-rename {"from": "$USER", "to": "moved@second.test"}
   site journal/remove {"to": "intake@archive.test", "domain": "$HOME"}
 site hosting/suspend {"domain": "$HOME"}
   lifecycle/account-rename {"from": "$USER", "to": "moved@second.test"}
@@ -136,7 +136,7 @@ site hosting/limit {"domain": "own.test", "accounts": $COUNT}
   account-import {"accounts": [{"address": "$NEW"}, {"address": "extra@own.test"}]}
   account-add {"address": "extra@own.test"}
   delegation/team-add {"address": "extra@own.test", "members": ["$USER"]}
-  account-rename {"from": "gus@second.test", "to": "extra@own.test"}
+  lifecycle/account-rename {"from": "gus@second.test", "to": "extra@own.test"}
   site hosting/limit {"domain": "own.test", "accounts": "none"}
 site quota/default-set {"domain": "own.test", "bytes": 1000000}
   site hosting/limit {"domain": "own.test", "storage_bytes": $COUNT000000}
@@ -163,7 +163,7 @@ account-name {"address": "$USER", "name": "Ann Other"}
   lifecycle/address-release {"address": "$USER"}
 account-quota {"address": "$USER", "quota_bytes": 500000}
 account-remove {"address": "$USER"}
-account-rename {"from": "$USER", "to": "$NEW"}
+lifecycle/account-rename {"from": "$USER", "to": "$NEW"}
 lifecycle/account-rename {"from": "$USER", "to": "$NEW", "keep_old_address": true}
 lifecycle/account-offboard {"address": "$USER", "forward_to": ["$TARGET"], "hand_over_to": "$PEER"}
 password-set {"address": "$USER", "name": "main", "password": "$PASSWORD"}

@@ -34,7 +34,7 @@ async fn grant_follows_renames_and_never_widens() {
     }
 
     node.set_grant(help_desk(&["a.test"])).await;
-    node.root("account-rename", json!({"from": ANN, "to": "anna@a.test"})).await;
+    node.root("lifecycle/account-rename", json!({"from": ANN, "to": "anna@a.test"})).await;
     node.root("lifecycle/domain-rename", json!({"from": "a.test", "to": "b.test"})).await;
     let listed = administrators(&node).await;
     assert_eq!(listed[0]["address"], "anna@b.test");
