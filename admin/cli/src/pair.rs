@@ -5,8 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_admin_api::{AdminRequest, ClusterStatus, Finding, PairStatus, RaftGroupStatus};
-use mailrook_doctor::PRIMARY_ALONE;
+use mailrook_admin_api::{
+    AdminRequest, ClusterStatus, Finding, FindingKind, PairStatus, RaftGroupStatus,
+};
 
 use crate::{CliError, Context};
 
@@ -46,7 +47,7 @@ pub(crate) fn describe(cluster: &ClusterStatus, pair: &PairStatus, problems: &[F
         return format!(
             "Primary-to-be: {primary} does not lead every group yet. Do not stop {standby}."
         );
-    } else if problems.iter().any(|problem| problem.found.contains(PRIMARY_ALONE)) {
+    } else if problems.iter().any(|problem| problem.kind == Some(FindingKind::PrimaryAlone)) {
         "(has not caught up)".to_owned()
     } else {
         format!(
@@ -72,11 +73,17 @@ mod tests {
 
     #[test]
     fn takeover_is_offered_only_by_a_settled_pair() {
-        for (voters, reachable, expected) in [
-            (json!(["n1"]), true, "recover --lost n1"),
-            (json!(["n1", "n2"]), true, "Do not stop n2"),
-            (json!(["n1"]), false, "n2 (not connected)"),
+        let alone = json!([{"severity": "warning", "check": "node", "about": "n1",
+                            "found": "Any wording.", "kind": "primary-alone"}]);
+        let later = json!([{"severity": "warning", "check": "node", "about": "n1",
+                            "found": "Any wording.", "kind": "of-a-later-release"}]);
+        for (voters, reachable, problems, expected) in [
+            (json!(["n1"]), true, later, "recover --lost n1"),
+            (json!(["n1"]), true, alone, "n2 (has not caught up)"),
+            (json!(["n1", "n2"]), true, json!([]), "Do not stop n2"),
+            (json!(["n1"]), false, json!([]), "n2 (not connected)"),
         ] {
+            let problems: Vec<Finding> = serde_json::from_value(problems).unwrap();
             let cluster = json!({
                 "copies": 3, "heal_after_ms": 1, "feature_level": 16, "healing": [], "losing": [],
                 "under_replicated": [],
@@ -86,7 +93,7 @@ mod tests {
                            "reachable": reachable, "disk_full": false, "copies": 1, "leads": 0, "lag": 0}],
             });
             let pair = PairStatus { primary: "n1".into(), standby: Some("n2".into()), lag: 0 };
-            let said = describe(&serde_json::from_value(cluster).unwrap(), &pair, &[]);
+            let said = describe(&serde_json::from_value(cluster).unwrap(), &pair, &problems);
             assert!(said.contains(expected), "{said}");
         }
     }

@@ -67,7 +67,7 @@ pub use node::{
     CLOCK_OFF_MS, SEEDS_ADVICE, advice_beyond_status, clock_off, outdated_release_advice, problems,
 };
 pub use old_copies::old_copy_advice;
-pub use pair::{PAIR_SPLIT, PRIMARY_ALONE, awaited_standby_advice};
+pub use pair::awaited_standby_advice;
 pub use published_records::check_records;
 pub use recovery::report_abandoned_history;
 pub use rolling_update::{check_safe_to_stop, check_synced};

@@ -114,9 +114,11 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     if status.ready && status.cluster_unreached.is_none() {
         notes.good("The server is ready.");
     }
-    let mut findings = [notes.into_findings(), status.reported_problems.clone()].concat();
+    let mut findings = super::pair::without_consequences_of_split(
+        notes.into_findings(),
+        status.reported_problems.clone(),
+    );
     findings.extend(status.cold.as_deref().into_iter().flat_map(super::cold_findings));
-    super::pair::drop_consequences_of_split(&mut findings);
     findings
 }
 

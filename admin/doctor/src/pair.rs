@@ -1,22 +1,22 @@
 //! Problems of a primary or a standby that has no quorum without its partner.
 
-use mailrook_admin_api::{Finding, LocalClusterView, Severity};
+use mailrook_admin_api::{Finding, FindingKind, LocalClusterView, Severity, Subsystem};
 
 use super::findings_builder::FindingsBuilder;
 
-/// Words in the problem of a primary that does not wait for its standby.
-pub const PRIMARY_ALONE: &str = "is alone: a failover may lose new mail";
-
-/// Words in the problem of two nodes that were both recovered.
-pub const PAIR_SPLIT: &str = "have both gone on alone";
-
-/// Drops the consequences of a split, whose advice would give up the other node's mail.
-pub(super) fn drop_consequences_of_split(findings: &mut Vec<Finding>) {
-    if findings.iter().any(|finding| finding.found.contains(PAIR_SPLIT)) {
-        let commands = ["node replace", "node token", "recover --lost"];
-        let misleads = |advice: &str| commands.iter().any(|command| advice.contains(*command));
-        findings.retain(|finding| !finding.advice.as_deref().is_some_and(misleads));
+/// Joins the findings derived from the status with those that the nodes have reported. In a split,
+/// other findings about the nodes and replicas are its consequences, and are dropped: they advise
+/// replacing the other node, which would give up its mail.
+pub(super) fn without_consequences_of_split(
+    mut derived: Vec<Finding>,
+    mut reported: Vec<Finding>,
+) -> Vec<Finding> {
+    if reported.iter().any(|finding| finding.kind == Some(FindingKind::PairSplit)) {
+        derived.retain(|finding| finding.subsystem != Some(Subsystem::Replica));
+        reported.retain(|finding| finding.kind != Some(FindingKind::PrimaryAlone));
     }
+    derived.append(&mut reported);
+    derived
 }
 
 /// Advice for a starting primary that waits for `standby`.
@@ -63,14 +63,22 @@ mod tests {
 
     #[test]
     fn split_hides_the_advice_to_replace_a_node() {
-        let finding = |found: &str, advice: &str| {
-            Finding::new(Severity::Broken, "node", &"n1", found.to_owned()).with_advice(advice)
+        let finding = |kind| Finding {
+            kind,
+            ..Finding::new(Severity::Broken, "node", &"n1", "Any wording.")
+                .in_subsystem(Subsystem::Replica)
         };
+        let (alone, split) = (Some(FindingKind::PrimaryAlone), Some(FindingKind::PairSplit));
         let mut status = status();
-        status.reported_problems =
-            vec![finding(PRIMARY_ALONE, "node replace n2"), finding(PAIR_SPLIT, "recover --keep")];
-        let found = problems(&status);
-        assert!(found.len() == 1 && found[0].found == PAIR_SPLIT, "{found:?}");
+        let view = json!({
+            "error": "no leader", "copies": [],
+            "nodes": [{"id": 2, "name": "n2", "address": "n2:2300", "link": "refused"}],
+        });
+        status.cluster_unreached = serde_json::from_value(view).unwrap();
+        status.reported_problems = vec![finding(alone), finding(None)];
+        assert!(format!("{:?}", problems(&status)).contains("recover --lost n2"));
+        status.reported_problems.push(finding(split));
+        assert_eq!(problems(&status), [finding(None), finding(split)]);
     }
 
     #[test]

@@ -168,6 +168,7 @@ pub fn merge_reports(
                 // Only a warning here: one node is broken, but the others keep serving.
                 severity: Severity::Warning,
                 found: format!("On {name}: {}", problem.found),
+                kind: super::standby::received_kind(problem),
                 ..problem.clone()
             });
         }

@@ -1,9 +1,18 @@
 //! Reports a primary that acknowledges mail which its standby may lack.
 
-use mailrook_admin_api::{Finding, Severity, Subsystem, list_shards};
+use mailrook_admin_api::{Finding, FindingKind, Severity, Subsystem, list_shards};
 use mailrook_cluster::PairState;
-use mailrook_doctor::PRIMARY_ALONE;
 use mailrook_transport::NodeName;
+
+/// Words by which a 0.5.0 node marks and recognises [`FindingKind::PrimaryAlone`].
+const PRIMARY_ALONE: &str = "is alone: a failover may lose new mail";
+
+/// Decodes the kind of a finding from another node. Without it, `status` on an upgraded standby
+/// would offer a takeover that loses mail.
+pub(crate) fn received_kind(finding: &Finding) -> Option<FindingKind> {
+    let is_alone = finding.found.contains(PRIMARY_ALONE);
+    finding.kind.or(is_alone.then_some(FindingKind::PrimaryAlone))
+}
 
 /// Returns a finding if the node `name` is a primary that does not wait for its standby.
 pub fn standby_problem(name: &str, pair: &PairState) -> Option<Finding> {
@@ -23,7 +32,8 @@ pub fn standby_problem(name: &str, pair: &PairState) -> Option<Finding> {
                 .to_owned()
         }
     };
-    let finding = Finding::new(Severity::Warning, "node", &name, found);
+    let kind = Some(FindingKind::PrimaryAlone);
+    let finding = Finding { kind, ..Finding::new(Severity::Warning, "node", &name, found) };
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Replica))
 }
 
@@ -40,5 +50,12 @@ mod tests {
         pair.unprotected.push(ShardId(3));
         let found = standby_problem("n1", &pair).unwrap().found;
         assert!(found.contains("n1 is alone") && found.contains("shard 3"), "{found}");
+    }
+
+    #[test]
+    fn lone_primary_of_0_5_0_is_recognised() {
+        let found = "The primary n1 is alone: a failover may lose new mail of shard 3.";
+        let finding = Finding::new(Severity::Warning, "node", &"n1", found);
+        assert_eq!(received_kind(&finding), Some(FindingKind::PrimaryAlone));
     }
 }

@@ -15,6 +15,9 @@ pub enum AdminError {
     /// The request is well-formed but cannot be carried out.
     #[error("{0}")]
     Refused(String),
+    /// A legal hold forbids the request. Only the site role may learn of it.
+    #[error("{0}")]
+    LegalHold(String),
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use mailrook_trace::{AuditEntry, AuditLog, AuditOutcome};
 use tokio::time::Instant;
 
-use super::{peer::Peer, request_handler::AdminError};
+use super::{legal_hold_checks::marked_for_audit, peer::Peer, request_handler::AdminError};
 
 /// Time for which similar requests from one caller (a series) share a single audit entry.
 const SERIES_INTERVAL: Duration = Duration::from_secs(600);
@@ -136,6 +136,7 @@ impl OpenEntry<'_> {
             Some(
                 AdminError::Refused(why) | AdminError::Invalid(why) | AdminError::Forbidden(why),
             ) => AuditOutcome::Refused(why.clone()),
+            Some(AdminError::LegalHold(why)) => AuditOutcome::Refused(marked_for_audit(why)),
             Some(AdminError::Unavailable(why) | AdminError::Internal(why)) => {
                 AuditOutcome::Failed(why.clone())
             }

@@ -11,12 +11,16 @@ use mailrook_types::AccountId;
 
 use crate::request_handler::{AdminError, RequestHandler};
 
+/// Mark of an [`AdminError::LegalHold`] in the audit log, which stores only text. It is a stored
+/// format: older entries have these words anywhere in the error.
+const AUDIT_MARK: &str = "legal hold";
+
 impl RequestHandler {
     /// Refuses a request that a legal hold forbids. Access control has already denied it to lesser
     /// roles, in other words.
     pub(crate) async fn check_legal_holds(&self, request: &AdminRequest) -> Result<(), AdminError> {
         match self.forbidding_legal_hold(request).await? {
-            Some(name) => Err(AdminError::Refused(format!(
+            Some(name) => Err(AdminError::LegalHold(format!(
                 "{name} is under a legal hold, which forbids this; see `mailrook legal-hold list`"
             ))),
             None => Ok(()),
@@ -76,8 +80,34 @@ impl RequestHandler {
     }
 }
 
+/// Returns the text of an [`AdminError::LegalHold`] as the audit log stores it.
+pub(crate) fn marked_for_audit(why: &str) -> String {
+    format!("{AUDIT_MARK}: {why}")
+}
+
 /// Returns an audit entry as a lesser role may see it: with no mention of a legal hold.
 pub(crate) fn without_legal_holds(mut entry: AuditEntryInfo) -> Option<AuditEntryInfo> {
-    entry.error.take_if(|error| error.contains("legal hold"));
+    entry.error.take_if(|error| error.contains(AUDIT_MARK));
     (!entry.command.starts_with("legal-hold-")).then_some(entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn refusal_by_a_hold_is_hidden_whatever_its_wording() {
+        for (error, is_shown) in [
+            (marked_for_audit("the mail of a.test is preserved"), false),
+            ("a.test is under a legal hold, which forbids this".to_owned(), false),
+            ("a.test still has accounts".to_owned(), true),
+        ] {
+            let entry = json!({"at": "", "node": "n1", "actor": "root", "login_user_verified": false,
+                               "command": "domain-remove", "outcome": "refused", "error": error});
+            let entry = without_legal_holds(serde_json::from_value(entry).unwrap()).unwrap();
+            assert_eq!(entry.error.is_some(), is_shown, "{error}");
+        }
+    }
 }

@@ -55,7 +55,7 @@ fn refused(refusal: CommandRefusal) -> AdminError {
     AdminError::Refused(match refusal {
         CommandRefusal::OverQuota => {
             "the account would exceed its quota: raise it with `mailrook quota set` (for a removed \
-             account, raise the storage limit with `mailrook domain limit`), then retry"
+             account, raise the storage limit with `mailrook domain limit`)"
                 .to_owned()
         }
         other => other.to_string(),

@@ -40,6 +40,22 @@ pub struct Finding {
     /// Affected subsystem of the running server; `None` for DNS, TLS and port checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subsystem: Option<Subsystem>,
+    /// Kind of the finding, if programs treat it specially. The wording of `found` may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<FindingKind>,
+}
+
+/// Finding on which other output depends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FindingKind {
+    /// A primary acknowledges mail without waiting for its standby.
+    PrimaryAlone,
+    /// Both nodes of a pair were recovered, and refuse each other.
+    PairSplit,
+    /// A kind that only a later release knows.
+    #[serde(other)]
+    Unknown,
 }
 
 /// Server component that a problem belongs to; the `subsystem` label of `mailrook_problems`.
@@ -159,6 +175,7 @@ impl Finding {
             found: found.into(),
             advice: None,
             subsystem: None,
+            kind: None,
         }
     }
 

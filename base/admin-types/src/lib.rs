@@ -23,7 +23,7 @@ pub use account_sync::{
     AccountSyncStep,
 };
 pub use backend::BackendProbe;
-pub use finding::{Finding, Severity, Subsystem};
+pub use finding::{Finding, FindingKind, Severity, Subsystem};
 pub use mailrook_types::RESTORE_STAGING_PREFIX;
 pub use session::{
     BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_admin_api::{Finding, FindingKind, Severity, Subsystem};
 use mailrook_cluster::{Node, QuorumRecovery, simulation::run_blocking};
 use mailrook_config::Config;
-use mailrook_doctor::PAIR_SPLIT;
 use mailrook_recovery::{
     HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem, describe_left,
 };
@@ -64,6 +63,7 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
             RecoveryProblem::LeftUnmerged(_) => Severity::Warning,
             _ => Severity::Broken,
         };
+        let kind = matches!(problem, RecoveryProblem::Split(_)).then_some(FindingKind::PairSplit);
         let (found, advice) = match problem {
             RecoveryProblem::Unfinished => (
                 "A recovery has begun, and is not finished.".to_owned(),
@@ -84,7 +84,7 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
                  has accepted since.",
             ),
             RecoveryProblem::Split(name) => (
-                format!("This node and {name} {PAIR_SPLIT}, and refuse each other."),
+                format!("This node and {name} have both gone on alone, and refuse each other."),
                 "Run `mailrook recover --keep NODE` with the one that stays the primary. The other \
                  then adds its mail, and becomes the standby.",
             ),
@@ -106,7 +106,7 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
                  dismisses them.",
             ),
         };
-        let finding = Finding::new(severity, "node", &"recovery", found);
+        let finding = Finding { kind, ..Finding::new(severity, "node", &"recovery", found) };
         finding.with_advice(advice).in_subsystem(Subsystem::Replica)
     };
     let mut findings = Vec::new();

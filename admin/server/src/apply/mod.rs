@@ -103,7 +103,11 @@ impl RequestHandler {
             }
             match draft.rehearse(None, &RoleGrant::SITE, request).await {
                 Ok(_) => {}
-                Err(AdminError::Refused(message) | AdminError::Invalid(message)) => {
+                Err(
+                    AdminError::Refused(message)
+                    | AdminError::LegalHold(message)
+                    | AdminError::Invalid(message),
+                ) => {
                     problems.insert(declaration, ApplyProblem { declaration, key: None, message });
                 }
                 Err(error) => return Err(error),

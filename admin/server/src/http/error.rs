@@ -34,7 +34,7 @@ impl HttpError {
 impl From<AdminError> for HttpError {
     fn from(error: AdminError) -> HttpError {
         let status = match error {
-            AdminError::Refused(_) => StatusCode::CONFLICT,
+            AdminError::Refused(_) | AdminError::LegalHold(_) => StatusCode::CONFLICT,
             AdminError::Invalid(_) => StatusCode::BAD_REQUEST,
             AdminError::Forbidden(_) => StatusCode::FORBIDDEN,
             AdminError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,

@@ -321,9 +321,7 @@ impl Lane {
     fn status(&self, cause: Option<&Throttle>) -> DeliveryDiagnostic {
         let name = &self.provider.name;
         let reason = match (cause, &self.rate) {
-            (Some(Throttle { scope, reply, .. }), _) => {
-                format!("{name} is throttling {scope}: {reply}")
-            }
+            (Some(Throttle { scope, reply, .. }), _) => scope.reason(name, reply),
             (None, Some((rate, _))) => format!("delivery to {name} is limited to a rate of {rate}"),
             (None, None) => format!("delivery to {name} is resuming"),
         };

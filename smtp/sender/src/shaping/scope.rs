@@ -19,7 +19,9 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a `Message-ID` that identifies a message, which bounds a provider's row.
 const MESSAGE_ID_LEN_MAX: usize = 250;
 
-/// Beginnings of the descriptions of a message's and a mailbox's scope.
+/// Parts of the reason for a postponement, which is a stored format (see `deferral_kind.rs`): the
+/// words before the scope, and the beginnings of a message's and a mailbox's scope.
+const THROTTLING: &str = " is throttling ";
 const MESSAGE: &str = "the message ";
 const MAILBOX: &str = "delivery to ";
 
@@ -76,9 +78,14 @@ impl PauseScope {
         matches!(self.subject, Subject::Message(_) | Subject::Mailbox(_))
     }
 
+    /// Returns the reason for a postponement by a pause of this scope, in its stored format.
+    pub(super) fn reason(&self, provider: &dyn fmt::Display, reply: &dyn fmt::Display) -> String {
+        format!("{provider}{THROTTLING}{self}: {reply}")
+    }
+
     /// True if the reason for a postponement is an [individual](Self::is_individual) pause.
     pub(crate) fn is_individual_in(reason: &str) -> bool {
-        let scope = reason.split_once(" is throttling ").map_or("", |(_, scope)| scope);
+        let scope = reason.split_once(THROTTLING).map_or("", |(_, scope)| scope);
         scope.starts_with(MESSAGE) || scope.starts_with(MAILBOX)
     }
 
@@ -162,5 +169,26 @@ impl MailTraits {
     pub(super) fn sender_domains(&self) -> impl Iterator<Item = &Domain> {
         let author = self.origin.iter().filter_map(|origin| origin.author_domain.as_ref());
         author.chain(&self.envelope_domain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_reason_keeps_the_kind_of_scope_whatever_the_reply_says() {
+        let address = || "a@a.test".to_owned();
+        for subject in [
+            Subject::All,
+            Subject::SenderDomain(Domain::parse("a.test").unwrap()),
+            Subject::Sender(address()),
+            Subject::Message("<m>".to_owned()),
+            Subject::Mailbox(address()),
+        ] {
+            let scope = PauseScope { subject, destination: Domain::parse("b.test").ok() };
+            let reason = scope.reason(&"mx.test", &"421 mx is throttling the message");
+            assert_eq!(PauseScope::is_individual_in(&reason), scope.is_individual(), "{reason}");
+        }
     }
 }

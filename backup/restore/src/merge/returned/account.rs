@@ -95,8 +95,7 @@ impl ReturnedAccount<'_, '_> {
             && let Some(why) = once(&step, || self.add_to_folders(&mut transfer, new.clone()))?
         {
             self.drop_present(&mut new, &mut LiveCopies::load(transfer.target)?);
-            let why =
-                why.replace(", then retry", "") + "; then deliver with `mailrook queue release`";
+            let why = why + "; then deliver with `mailrook queue release`";
             self.hold(&new, self.live_destination(&address), &why, report)?;
         }
         transfer.restore_kept(kept, false)?;
