@@ -19,7 +19,7 @@
 
   const search = elasticlunr.Index.prototype.search;
   elasticlunr.Index.prototype.search = function (query, options) {
-    // The reference lists `web.memory_max` as `memory_max`, under `[web]`.
+    // The reference lists `web.mail_host` as `mail_host`, under `[web]`.
     const words = query.replace(/\w+\.(\w+)/g, "$& $1");
     return search
       .call(this, words, options)

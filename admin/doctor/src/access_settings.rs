@@ -2,22 +2,11 @@
 
 use mailrook_admin_api::{Finding, Severity};
 use mailrook_config::Config;
-use mailrook_types::NodeRole;
 
 use super::findings_builder::FindingsBuilder;
 
 pub(super) fn judge(config: &Config) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("access", &config.hostname);
-    let trusts_loopback = config.filter.trusted.iter().any(|one| one.0.base().is_loopback());
-    if trusts_loopback && config.has_role(NodeRole::Front) && !config.listen.smtp.is_empty() {
-        notes.add(
-            Severity::Advice,
-            "`filter.trusted` includes loopback, so mail from a local proxy or tunnel bypasses the \
-             spam filter, and is forwarded as authenticated.",
-            "Remove it: `mailrook config set filter.trusted '[]'` trusts no \
-             network. Local programs can use sendmail, or get an `[[smtp_client]]` entry.",
-        );
-    }
     if let Some(oauth) = &config.oauth
         && oauth.subject_claim.is_none()
         && oauth.webmail.is_some()
@@ -49,14 +38,6 @@ mod tests {
     }
 
     #[test]
-    fn trusted_loopback_is_reported() {
-        assert!(found("").contains("loopback"));
-        assert!(found("[filter]\ntrusted = ['192.0.2.1', '::1']").contains("loopback"));
-        assert_eq!(found("[filter]\ntrusted = ['192.0.2.1']"), "");
-        assert_eq!(found("[listen]\nsmtp = []"), "");
-    }
-
-    #[test]
     fn missing_subject_claim_is_reported_with_both_kinds_of_token() {
         let (tokens, webmail) = ("audience = ['mail']\n", "[oauth.webmail]\nclient_id = 'w'\n");
         for (keys, is_reported) in [
@@ -69,14 +50,5 @@ mod tests {
                 format!("[listen]\nhttps = ['*:443']\n[oauth]\nissuer = 'https://id.test'\n{keys}");
             assert_eq!(found(&tables).contains("subject_claim"), is_reported, "{keys}");
         }
-    }
-
-    #[test]
-    fn new_sites_get_no_finding() {
-        let values = mailrook_config::SiteSettings::for_new_site();
-        let lines = values.iter().map(|(name, value)| {
-            name.split_once('.').map(|(table, key)| format!("[{table}]\n{key} = {value}\n"))
-        });
-        assert_eq!(found(&lines.flatten().collect::<String>()), "");
     }
 }

@@ -1,8 +1,7 @@
-//! Proposes `[[smtp_client]]` entries for the settings that combine several rights, and names the
-//! clients whose mail goes without a signature.
+//! Names the SMTP clients whose entries never apply, or whose mail goes without a signature.
 
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_config::{AuthorPolicyConfig, ClientPreset, Config, SmtpClientConfig};
+use mailrook_config::Config;
 use mailrook_types::NodeRole;
 
 use super::findings_builder::FindingsBuilder;
@@ -14,45 +13,6 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
         return Vec::new();
     }
     let mut notes = FindingsBuilder::new(CHECK, &config.hostname);
-    for (relay, number) in config.relay.iter().zip(1_u32..) {
-        let entries = SmtpClientConfig::from_relay(relay, &config.filter.trusted);
-        notes.add(
-            Severity::Advice,
-            format!("Table {number} of `[[relay]]` suits devices, but no MTA or list manager."),
-            format!(
-                "Replace it with {}, and choose the preset. See docs/guides/outbound/smtp-clients.md.",
-                Vec::from_iter(entries.iter().map(describe)).join(", and ")
-            ),
-        );
-    }
-    let networks = config.trusted_hosts();
-    if !networks.is_empty() {
-        let entry = SmtpClientConfig {
-            preset: Some(ClientPreset::Gateway),
-            networks,
-            spam_header: Some("X-Spam-Flag".to_owned()),
-            ..SmtpClientConfig::default()
-        };
-        notes.add(
-            Severity::Advice,
-            format!(
-                "`filter.trusted` lets mail from {} skip all hooks and sender authentication.",
-                entry.name()
-            ),
-            match entry.networks.iter().find(|network| network.has_strangers()) {
-                Some(wide) => format!("List only your own networks, not {}.", wide.0),
-                None => format!("For a gateway, replace it with {}.", describe(&entry)),
-            },
-        );
-    }
-    if config.submission.authors == AuthorPolicyConfig::Any {
-        notes.add(
-            Severity::Advice,
-            "`submission.authors = \"any\"` lets every account write in any name. An account gets \
-             no signature from an author's domain in which it has no address.",
-            format!("Replace it with {}.", application("ACCOUNT", "DOMAIN")),
-        );
-    }
     for entry in &config.smtp_client {
         let is_unsigned = entry.signing_domains.is_none() && entry.signing_domains().is_empty();
         if is_unsigned && entry.relay() && !entry.networks.is_empty() {
@@ -86,8 +46,8 @@ pub fn unsigned_authors(domains: &[String]) -> Option<Finding> {
     }
     let found = format!("The accounts of {names} get no DKIM signature from each other's domains.");
     let entry = application("ACCOUNT", "DOMAIN");
-    let advice = format!("For each account that needs one, add {entry}.");
-    Some(Finding::new(Severity::Advice, CHECK, &"submission.authors", found).with_advice(advice))
+    let advice = format!("For each account that needs one, add {entry} as the first entry.");
+    Some(Finding::new(Severity::Advice, CHECK, &"smtp_client", found).with_advice(advice))
 }
 
 /// Reports an account whose mail in the name of `domain` did not get that domain's signature.
@@ -95,7 +55,10 @@ pub fn withheld_signature(account: &str, domain: &str) -> Finding {
     let found = format!(
         "{account} recently sent mail in the name of {domain}, without that domain's DKIM signature."
     );
-    let advice = format!("If it may write for {domain}, add {}.", application(account, domain));
+    let advice = format!(
+        "If it may write for {domain}, add {} as the first entry.",
+        application(account, domain)
+    );
     Finding::new(Severity::Advice, CHECK, &account, found).with_advice(advice)
 }
 
@@ -106,14 +69,11 @@ fn application(account: &str, domain: &str) -> String {
     )
 }
 
-/// Quotes each line of an entry, because advice is a single line.
-fn describe(entry: &SmtpClientConfig) -> String {
-    format!("`{}`", entry.to_toml().trim_end().replace('\n', "` `"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+
+    use mailrook_config::SmtpClientConfig;
 
     use super::*;
 
@@ -126,22 +86,9 @@ mod tests {
     #[test]
     fn proposed_entries_are_valid() {
         assert!(findings("").is_empty());
-        let found = [
-            findings("[[relay]]\nnetworks = ['10.0.0.0/8']\nsenders = ['@a.test']"),
-            findings("[filter]\ntrusted = ['::1', '192.0.2.1']"),
-            vec![withheld_signature("shop@a.test", "b.test")],
-        ];
-        for found in found {
-            let advice = found[0].advice.as_ref().unwrap();
-            let table = Vec::from_iter(advice.split('`').skip(1).step_by(2)).join("\n");
-            assert_eq!(SmtpClientConfig::parse_all(&table).unwrap().len(), 1);
-        }
-    }
-
-    #[test]
-    fn network_with_strangers_is_not_proposed_as_a_gateway() {
-        let found = findings("[filter]\ntrusted = ['192.0.2.1', '0.0.0.0/0']");
-        assert_eq!(found[0].advice.as_deref(), Some("List only your own networks, not 0.0.0.0/0."));
+        let advice = withheld_signature("shop@a.test", "b.test").advice.unwrap();
+        let table = Vec::from_iter(advice.split('`').skip(1).step_by(2)).join("\n");
+        assert_eq!(SmtpClientConfig::parse_all(&table).unwrap().len(), 1);
     }
 
     #[test]

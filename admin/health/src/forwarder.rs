@@ -8,7 +8,6 @@ use std::{
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_config::Config;
-use mailrook_net::IpNetwork;
 
 /// Maximum read from a routing table. A container has a few routes, but a router may have a million.
 const ROUTES_BYTES_MAX: u64 = 64 * 1_024;
@@ -16,12 +15,10 @@ const ROUTES_BYTES_MAX: u64 = 64 * 1_024;
 /// Reports the first suspect that the configuration does not list as an SMTP client.
 pub fn forwarder_problem(config: &Config, suspects: &[IpAddr]) -> Option<Finding> {
     let ip = suspects.iter().find(|ip| !is_listed(config, **ip))?;
-    let is_trusted = config.filter.trusted.iter().any(|network| network.0.contains(*ip));
-    let effect = match is_trusted {
-        true => "forged mail bypasses the spam filter",
-        false => "SPF, block lists and rate limits check the wrong address",
-    };
-    let found = format!("Port 25 seems to see only a forwarder's address, {ip}, so {effect}.");
+    let found = format!(
+        "Port 25 seems to see only a forwarder's address, {ip}, so SPF, block lists and rate \
+         limits check the wrong address."
+    );
     let advice = "Preserve client addresses: use host networking, or the PROXY protocol with \
                   connections.proxies. If this is a mail gateway or an application, add it to \
                   [[smtp_client]]. The warning ends after a restart, or a day without such mail.";
@@ -66,13 +63,9 @@ fn default_gateway(route: &str) -> Option<IpAddr> {
     }
 }
 
-/// True if the administrator has listed the address. The default of `filter.trusted` does not count.
+/// True if the administrator has listed the address.
 fn is_listed(config: &Config, ip: IpAddr) -> bool {
-    let clients = config.smtp_client.iter().flat_map(|entry| &entry.networks);
-    let relays = config.relay.iter().flat_map(|entry| &entry.networks);
-    let trusted = config.filter.trusted.iter();
-    let trusted = trusted.filter(|network| !IpNetwork::loopback().contains(&network.0));
-    clients.chain(relays).chain(trusted).any(|network| network.0.contains(ip))
+    config.smtp_client.iter().flat_map(|entry| &entry.networks).any(|it| it.0.contains(ip))
 }
 
 #[cfg(test)]

@@ -139,21 +139,18 @@ fn refusal_problem(
     if usage.since_refusal? >= REFUSAL_REPORTED_FOR {
         return None;
     }
-    let (requests, cap) = match usage.memory_use {
-        MemoryUse::Smtp => ("Incoming messages", Some(("smtp", config.smtp.memory_max))),
-        MemoryUse::Imap => ("IMAP commands", Some(("imap", config.imap.memory_max))),
-        MemoryUse::Jmap => ("JMAP requests", Some(("web", config.web.memory_max))),
-        MemoryUse::Queue => ("Deliveries from the queue", None),
-        MemoryUse::Search => ("Searches", None),
+    let requests = match usage.memory_use {
+        MemoryUse::Smtp => "Incoming messages",
+        MemoryUse::Imap => "IMAP commands",
+        MemoryUse::Jmap => "JMAP requests",
+        MemoryUse::Queue => "Deliveries from the queue",
+        MemoryUse::Search => "Searches",
         // The client is served anyway.
         MemoryUse::ReadAhead | MemoryUse::Extraction => return None,
     };
-    let mut remedy = match (cap, config.memory.budget) {
-        (Some((table, cap)), _) if cap < config.message_memory() => {
-            format!("raise {table}.memory_max")
-        }
-        (_, AutoSize::Fixed(_)) => "raise memory.budget".to_owned(),
-        (_, AutoSize::Auto) => "give the node more memory".to_owned(),
+    let mut remedy = match config.memory.budget {
+        AutoSize::Fixed(_) => "raise memory.budget".to_owned(),
+        AutoSize::Auto => "give the node more memory".to_owned(),
     };
     let mut found = format!(
         "{requests} were deferred for lack of memory in the last {} minutes ({} since startup).",
@@ -209,13 +206,9 @@ mod tests {
     #[test]
     fn recent_memory_refusal_is_a_problem() {
         let now = Some(Duration::ZERO);
-        for (settings, remedy) in
-            [("", "raise memory.budget"), ("web.memory_max = \"160MB\"", "raise web.memory_max")]
-        {
-            let problem = problems(settings, MemoryUse::Jmap, now).remove(0);
-            assert!(problem.found.starts_with("JMAP requests were deferred"));
-            assert!(problem.advice.unwrap().contains(remedy));
-        }
+        let problem = problems("", MemoryUse::Jmap, now).remove(0);
+        assert!(problem.found.starts_with("JMAP requests were deferred"));
+        assert!(problem.advice.unwrap().contains("raise memory.budget"));
         assert_eq!(problems("", MemoryUse::Jmap, None), []);
         assert_eq!(problems("", MemoryUse::Jmap, Some(REFUSAL_REPORTED_FOR)), []);
         assert_eq!(problems("", MemoryUse::ReadAhead, now), []);

@@ -131,19 +131,19 @@ mod tests {
             let digest = blake3::hash(json.as_bytes()).to_string();
             assert_eq!(digests.by_key[key], digest, "{key}");
         }
-        for key in ["smtp.memory_max", "tls.certificate", "web.mta_sts"] {
+        for key in ["imap.body_cache", "tls.certificate", "web.mta_sts"] {
             assert!(!digests.by_key.contains_key(key), "{key}");
         }
     }
 
     #[test]
     fn the_minority_is_named_with_its_keys() {
-        let odd = "[submission]\nauthors = \"any\"\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
+        let odd = "[smtp]\nrecipients_max = 500\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
                    [[filter.list]]\nzone = \"secret.list.test\"\npoints = 3.0\n[login]\ndefault_domain = \"a.test\"";
         assert_eq!(
             found(&[node(odd), node(""), node(""), node(STORE_ONLY)]),
             [
-                "The configuration of n1 differs in filter.list, login.default_domain, rewrite, submission.authors from that of n2, n3."
+                "The configuration of n1 differs in filter.list, login.default_domain, rewrite, smtp.recipients_max from that of n2, n3."
             ]
         );
         assert_eq!(
@@ -156,7 +156,7 @@ mod tests {
     fn spelling_local_keys_and_other_versions_raise_no_alarm() {
         let settings = |size: &str, networks: &str, own: &str| {
             node(&format!(
-                "[smtp]\nmessage_size_max = \"{size}\"\n[filter]\ntrusted = [{networks}]\n\
+                "[smtp]\nmessage_size_max = \"{size}\"\n[login]\ntrusted = [{networks}]\n\
                  [[hook]]\nkind = \"milter\"\naddress = \"unix:/run/{own}\"\n[cluster]\nname = \"{own}\""
             ))
         };
@@ -171,8 +171,8 @@ mod tests {
 
     #[test]
     fn intended_differences_are_exempt() {
-        let odd = "[submission]\nauthors = \"any\"\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
-                   [login]\ndefault_domain = \"a.test\"\n[cluster]\nmay_differ = [\"rewrite\", \"submission.authors\"]";
+        let odd = "[smtp]\nrecipients_max = 500\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
+                   [login]\ndefault_domain = \"a.test\"\n[cluster]\nmay_differ = [\"rewrite\", \"smtp.recipients_max\"]";
         assert_eq!(
             found(&[node(odd), node(""), node("")]),
             ["The configuration of n1 differs in login.default_domain from that of n2, n3."]

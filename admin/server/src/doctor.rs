@@ -5,7 +5,7 @@ mod smtp_clients;
 use std::net::SocketAddr;
 
 use mailrook_admin_api::{AdminReply, Finding, Severity};
-use mailrook_config::AuthorPolicyConfig;
+use mailrook_config::SmtpClientConfig;
 use mailrook_doctor::{
     BayesTraining, RunningServerFacts, ServerDomainFacts, SiteFacts, check_records, examine_domain,
     examine_host,
@@ -30,8 +30,6 @@ pub struct ExaminationInput {
     pub skipped_services: Vec<&'static str>,
     /// Recipient of mail for this machine's users, if it is not the postmaster.
     pub local_mail_to: Option<Address>,
-    /// Value of `submission.authors`.
-    pub authors: AuthorPolicyConfig,
 }
 
 impl RequestHandler {
@@ -100,7 +98,7 @@ impl RequestHandler {
                     examine_host(&examined.site, Some(&running), try_out.as_ref()).await;
                 let hostname = &examined.site.hostname;
                 if has_directory {
-                    if examined.authors == AuthorPolicyConfig::Any {
+                    if examined.site.clients.iter().any(SmtpClientConfig::allows_unsigned_authors) {
                         findings.extend(self.examine_authors().await?);
                     }
                     findings.extend(
@@ -164,7 +162,7 @@ impl RequestHandler {
         Ok(AdminReply::DnsCheck { dns_check })
     }
 
-    /// Names the domains and accounts to which `submission.authors = "any"` gives no signature.
+    /// Names the domains and accounts to which an entry for all logins gives no signature.
     async fn examine_authors(&self) -> Result<Vec<Finding>, AdminError> {
         let domains = self.directory.read(meta_query::domains(None, PAGE)).await?;
         let primary = domains.iter().filter(|record| record.alias_of.is_none());

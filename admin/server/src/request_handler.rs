@@ -139,7 +139,7 @@ pub trait ServerHost: Send + Sync + 'static {
     fn rewrites_domain(&self, _domain: &Domain) -> bool {
         false
     }
-    /// True if `filter.trusted` applies to other hosts, whose mail is then not authenticated.
+    /// True if the mail of other hosts skips the filter, and so is not authenticated.
     fn has_trusted_hosts(&self) -> bool {
         false
     }
@@ -151,7 +151,7 @@ pub trait ServerHost: Send + Sync + 'static {
     fn tracer(&self) -> mailrook_trace::Tracer {
         mailrook_trace::Tracer::default()
     }
-    /// Returns the sending limits of the configuration file.
+    /// Returns the sending limits that apply if none are set.
     fn configured_sending_limits(&self) -> mailrook_smtp_server::SendingLimits {
         mailrook_smtp_server::SendingLimits::default()
     }

@@ -101,6 +101,7 @@ impl RequestHandler {
         if old.revision != revision {
             return Err(outdated());
         }
+        let new = &new.replacing(&old.values);
         let change = |SiteSettingChange { name, old, new }| SettingChange { name, old, new };
         let changes = Vec::from_iter(old.values.changes(new).into_iter().map(change));
         let (mut reports, mut warnings) = (Vec::new(), Vec::new());

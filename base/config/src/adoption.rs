@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 use crate::{
     Config, ConfigSource, Environment, SiteSettingChange, SiteSettings, TableKind,
     reader::join_key,
-    site::{current_name, table_kind, why_local},
+    site::{table_kind, why_local},
 };
 
 /// Outcome of adopting a file.
@@ -115,7 +115,7 @@ fn select(
 ) -> bool {
     let mut is_emptied = true;
     for (key, value) in table {
-        let name = current_name(&join_key(path, key.get_ref()));
+        let name = join_key(path, key.get_ref());
         if settings.get(&name).is_some() {
             add_spans(value.get_ref(), spans);
             spans.push(value.span());

@@ -5,11 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use mailrook_dns::dns_list::masked_zone;
 use mailrook_net::is_public_address;
-use mailrook_types::message_memory::{append_memory_min, smtp_memory_min};
 
 use super::{
-    ByteSize, Config, ConnectionsConfig, DnsListSubjectConfig, ImapConfig, ListenAddress, NodeRole,
-    SmtpConfig, reader::TableReader, relay::has_strangers,
+    Config, ConnectionsConfig, DnsListSubjectConfig, ListenAddress, NodeRole, reader::TableReader,
+    smtp_client::has_strangers,
 };
 
 /// Labels in the zones of well-known lists of domains.
@@ -81,7 +80,6 @@ fn trusted_strangers(config: &Config) -> Vec<String> {
     let clients = Vec::from_iter(clients.flat_map(|client| client.networks.iter().copied()));
     for (key, networks, effect) in [
         ("smtp_client.networks", &clients, "act as a gateway"),
-        ("filter.trusted", &config.filter.trusted, "bypass the spam filter"),
         ("login.trusted", &config.login.trusted, "guess passwords without delay"),
         ("login.front_ends", &config.login.front_ends, "log false client addresses"),
         ("connections.proxies", &config.connections.proxies, "claim any client address"),
@@ -363,46 +361,6 @@ fn addresses_conflict(one: &ListenAddress, other: &ListenAddress) -> bool {
         (ListenAddress::Tcp(one), ListenAddress::Tcp(other)) => tcp(one, other),
         (one, other) => one == other,
     }
-}
-
-/// Checks that the largest message fits in `memory_max`; otherwise it would be deferred forever.
-pub fn smtp_memory(smtp: &SmtpConfig, section: &TableReader<'_, '_>) {
-    let needed = smtp_memory_min(smtp.message_size_max.0);
-    check_memory(section, "message_size_max", smtp.message_size_max, 1, smtp.memory_max, needed);
-}
-
-/// Checks that the largest APPEND fits in `memory_max`. One command may carry several messages.
-pub fn imap_memory(imap: &ImapConfig, section: &TableReader<'_, '_>) {
-    let needed = append_memory_min(imap.append_size_max.0);
-    let factor = append_memory_min(1) - append_memory_min(0);
-    check_memory(section, "append_size_max", imap.append_size_max, factor, imap.memory_max, needed);
-}
-
-/// Reports an error if `memory_max` is below `needed`, which grows by `factor` bytes per byte of
-/// the message size limit. The error points at the size key if the file sets it, otherwise at
-/// `memory_max`.
-fn check_memory(
-    section: &TableReader<'_, '_>,
-    name: &'static str,
-    size_max: ByteSize,
-    factor: u64,
-    memory_max: ByteSize,
-    needed: u64,
-) {
-    const MB: u64 = 1_000_000;
-    let Some(missing) = needed.checked_sub(memory_max.0).filter(|missing| *missing > 0) else {
-        return;
-    };
-    let memory_min = ByteSize(needed.div_ceil(MB) * MB);
-    let size_fits = ByteSize((size_max.0.saturating_sub(missing.div_ceil(factor))) / MB * MB);
-    let text = format!(
-        "{}: messages of {size_max} do not fit in {} = \"{memory_max}\": set memory_max = \
-         \"{memory_min}\" or more, or {name} = \"{size_fits}\" or less",
-        section.full_key(name),
-        section.full_key("memory_max"),
-    );
-    let line = section.line_of(name).or_else(|| section.line_of("memory_max"));
-    section.reader.report_conflict(line, text);
 }
 
 /// Checks that no connection limit exceeds the overall limit that contains it. Such a limit would

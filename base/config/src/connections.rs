@@ -154,13 +154,6 @@ impl Default for LoginConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkSetting(pub IpNetwork);
 
-impl NetworkSetting {
-    /// True if the network is too large to belong to one site.
-    pub fn has_strangers(&self) -> bool {
-        crate::relay::has_strangers(&self.0)
-    }
-}
-
 impl Serialize for NetworkSetting {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&self.0)

@@ -106,7 +106,7 @@ impl SettingTable {
     }
 
     /// Returns the name by which reloads and `status` report a setting of this table:
-    /// `smtp.recipients_max`, or `relay` for any key of that array.
+    /// `smtp.recipients_max`, or `hook` for any key of that array.
     pub fn name_of(&self, setting: &Setting) -> String {
         match (self.kind, self.name) {
             (TableKind::Array, name) => name.to_owned(),

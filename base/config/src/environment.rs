@@ -12,8 +12,8 @@ use toml::{
 
 use crate::{
     DEFAULT_PATH, Setting, SettingTable, TableKind,
-    former_keys::former_name,
     reader::{TomlValue, join_key, nearest_name},
+    removed::describe_removed,
 };
 
 /// With one underscore, a Kubernetes service named `mailrook` would set `MAILROOK_PORT` and others.
@@ -89,7 +89,7 @@ impl Variable {
         let (table, key) = name.rsplit_once('.').unwrap_or(("", name.as_str()));
         // Before anything is added, because the mere presence of a table can enable a feature.
         if find_setting(table, key).is_none() && table_kind(&name).is_none() {
-            return Err(self.describe_unknown());
+            return Err(describe_removed(&name).unwrap_or_else(|| self.describe_unknown()));
         }
         self.set(document, "", &self.path, at)
     }
@@ -105,9 +105,6 @@ impl Variable {
         let text = self.value.to_str().ok_or("the value is not UTF-8")?.trim();
         let (key, mut rest) = path.split_first().ok_or_else(|| self.describe_unknown())?;
         if let Some(setting) = find_setting(parent, key).filter(|_| rest.is_empty()) {
-            if let Some(former) = former_name(parent, setting.key) {
-                table.remove(former);
-            }
             let value = located(parse_value(setting, text)?, at);
             table.insert(located_key(setting.key, at), value);
             return Ok(());
@@ -180,7 +177,7 @@ pub(crate) fn apply_site_setting<'t>(
         };
         table = inner;
     }
-    if ![Some(key), former_name(parent, key)].iter().flatten().any(|key| table.contains_key(*key)) {
+    if !table.contains_key(key) {
         let value = DeValue::parse(text).map_err(|_| format!("{name}: the value is not TOML"))?;
         table.insert(located_key(key, at), located(value.into_inner(), at));
     }
@@ -207,11 +204,11 @@ fn declared_paths() -> Vec<String> {
     paths
 }
 
-/// Finds a setting by its current or former name.
+/// Finds a setting by its table and key.
 pub(crate) fn find_setting(table: &str, key: &str) -> Option<&'static Setting> {
     let tables = SettingTable::all().iter().filter(|it| it.name == table);
     let mut settings = tables.flat_map(|it| it.settings.iter());
-    settings.find(|setting| setting.key == key || former_name(table, setting.key) == Some(key))
+    settings.find(|setting| setting.key == key)
 }
 
 /// Returns the kind of a declared table, or of one that only holds others, such as `tls`.

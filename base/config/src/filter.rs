@@ -7,8 +7,6 @@ use serde::{Serialize, Serializer};
 use toml::de::DeValue;
 
 use super::{
-    NetworkSetting,
-    connections::networks,
     declaration::{defaults, settings},
     reader::TableReader,
     value::{Bounded, TimeSpan, boolean, choice, parsed_string, span, string_list},
@@ -27,10 +25,6 @@ settings! {
     pub struct SpamFilterConfig for Plain("filter") {
         /// Enables the built-in filter. If `false`, only the `[[hook]]` filters run.
         enabled: bool = true, boolean, agree(Front), reloadable;
-        /// Networks whose mail bypasses the filter, such as your own servers or a gateway MTA.
-        /// New sites store `[]`.
-        trusted: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Front),
-            reloadable;
         // SpamAssassin's default. No single rule reaches it, except a trained classifier.
         /// Score at which a message is filed into Junk.
         spam_threshold: SpamScoreConfig = 5.0, parse_score(1), agree(Front), reloadable;
@@ -356,7 +350,7 @@ mod tests {
     #[test]
     fn what_is_shown_can_be_read_again() {
         let config = parse(
-            "[filter]\njunk_from = 6\nrefuse_from = 12.5\ndmarc = \"score\"\nforwarders = [\"lists.example.org\"]\n\
+            "[filter]\nspam_threshold = 6\nreject_threshold = 12.5\ndmarc = \"score\"\nforwarders = [\"lists.example.org\"]\n\
              greylist = \"never\"\n[[filter.list]]\nzone = \"zen.example.net\"\ncodes = [\"127.0.0.2=4.0\", \"127.0.0.10 = -0.5\"]\n\
              refuse = true\n[[filter.list]]\nzone = \"dbl.example.net\"\nof = \"domain\"\npoints = 3.5\n",
         )

@@ -264,15 +264,6 @@ impl Config {
         if !has_hook(HookMailSource::Inbound) {
             return warnings;
         }
-        let listed = Vec::from_iter(self.smtp_client.iter().flat_map(|entry| &entry.networks));
-        let trusted = self.filter.trusted.iter().filter(|one| !listed.contains(one));
-        let trusted = Vec::from_iter(trusted.map(|one| one.0.to_string())).join(", ");
-        if !trusted.is_empty() {
-            warnings.push(format!(
-                "no hook checks mail from filter.trusted ({trusted}); to scan it, move these \
-                 networks to an [[smtp_client]] entry, or set trusted = []"
-            ));
-        }
         if !self.listen.lmtp.is_empty() && !has_hook(HookMailSource::Lmtp) {
             let text = "no hook checks LMTP mail; to scan it, add \"lmtp\" to hook.applies_to";
             warnings.push(text.to_owned());
@@ -320,8 +311,8 @@ mod tests {
     #[test]
     fn mail_that_bypasses_the_hooks_is_reported() {
         let hook = "[[hook]]\nkind = 'milter'\naddress = 'unix:/run/a.sock'\n";
-        let closed = "applies_to = ['inbound', 'lmtp']\n[filter]\ntrusted = []\n";
-        for (parts, count) in [(["", ""], 0), ([hook, ""], 2), ([hook, closed], 0)] {
+        let closed = "applies_to = ['inbound', 'lmtp']\n";
+        for (parts, count) in [(["", ""], 0), ([hook, ""], 1), ([hook, closed], 0)] {
             let mut config = parse(&parts.concat()).unwrap();
             config.listen.lmtp = vec![crate::ListenAddress::Any(24)];
             let warnings = config.hook_bypasses();

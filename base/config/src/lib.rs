@@ -8,6 +8,7 @@
 //! - `environment` merges `MAILROOK__…` variables into the document.
 //! - `site` defines the settings that the cluster stores; `source` merges them in, and `adoption`
 //!   takes them out of a file.
+//! - `removed` names the replacements of removed settings, and translates their stored values.
 //! - `value` parses sizes, durations and addresses.
 //! - `checks` detects conflicts between settings.
 //!
@@ -26,12 +27,12 @@ mod declaration;
 mod dns;
 mod environment;
 mod filter;
-mod former_keys;
 mod hidden_extensions;
 mod hooks;
 mod key_locations;
 mod ldap;
 mod listen;
+mod local;
 mod log;
 mod mail_access;
 mod memory;
@@ -40,7 +41,7 @@ mod oauth;
 mod outgoing;
 mod quota;
 mod reader;
-mod relay;
+mod removed;
 mod reports;
 mod rewrite;
 mod route_shaping;
@@ -84,13 +85,13 @@ pub use filter::{
     DmarcEnforcementConfig, DnsListConfig, DnsListSubjectConfig, EarlyTalkerConfig,
     GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig,
 };
-pub use former_keys::FORMER_KEYS;
 pub use hidden_extensions::HiddenExtension;
 pub use hooks::{
     HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig,
 };
 pub use ldap::{LdapConfig, LdapPreset, LdapUrl};
 pub use listen::{CertificateConfig, ListenConfig, TlsConfig};
+pub use local::{DEFAULT_SPOOL, LocalMailConfig, spool_path};
 pub use log::{LogConfig, LogFormat, LogLevel};
 pub use mail_access::{ImapConfig, Pop3Config};
 pub use memory::MemoryConfig;
@@ -105,7 +106,6 @@ pub use outgoing::{
 pub use quota::QuotaConfig;
 pub use reader::ConfigProblems;
 use reader::TableReader;
-pub use relay::{DEFAULT_SPOOL, LocalMailConfig, RelayConfig, spool_path};
 pub use reports::ReportsConfig;
 pub use rewrite::{RewriteConfig, RewriteScope};
 pub use route_shaping::{MailRouteSender, MailRouteShaping, MessageRate};
@@ -117,7 +117,7 @@ pub use smtp::{BareNewlineConfig, SmtpConfig};
 pub use smtp_client::{ClientPattern, ClientPreset, SigningDomain, SmtpClientConfig};
 pub use source::{ConfigSource, LocalOrigin};
 pub use store::{ClusterConfig, StoreConfig};
-pub use submission::{AuthorPolicyConfig, SubmissionConfig};
+pub use submission::SubmissionConfig;
 pub use system_name::system_name;
 pub use value::{AutoSize, ByteSize, ListenAddress, TimeSpan};
 pub use web::{MtaStsConfig, WebConfig};
@@ -152,7 +152,8 @@ pub struct Config {
     pub acme: Option<AcmeConfig>,
     /// Incoming mail.
     pub smtp: SmtpConfig,
-    /// Submission of mail by users.
+    /// Default sending limits of users.
+    #[serde(skip)]
     pub submission: SubmissionConfig,
     /// Spam filter for inbound mail.
     pub filter: SpamFilterConfig,
@@ -172,12 +173,9 @@ pub struct Config {
     /// Address rewriting rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rewrite: Vec<RewriteConfig>,
-    /// Rights of SMTP clients, as written. See [`Config::smtp_clients`].
+    /// Rights of SMTP clients. The first entry that matches a client applies.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub smtp_client: Vec<SmtpClientConfig>,
-    /// Networks that may relay without authentication.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub relay: Vec<RelayConfig>,
     /// Mail from programs on this host.
     pub local: LocalMailConfig,
     /// Settings of IMAP.
@@ -308,7 +306,7 @@ impl Config {
         self.ldap.clone_from(&new.ldap);
         self.listen.reload(&new.listen);
         self.smtp.reload(&new.smtp);
-        self.submission.reload(&new.submission);
+        self.submission.clone_from(&new.submission);
         self.filter.reload(&new.filter);
         self.filter.list.clone_from(&new.filter.list);
         self.sieve.reload(&new.sieve);
@@ -332,7 +330,6 @@ impl Config {
         self.admin.reload(&new.admin);
         self.rewrite.clone_from(&new.rewrite);
         self.smtp_client.clone_from(&new.smtp_client);
-        self.relay.clone_from(&new.relay);
     }
 
     /// Writes all settings as TOML. Call this instead of `toml`, so that the large serializer is
@@ -384,10 +381,8 @@ fn declared_tables() -> Vec<SettingTable> {
         CertificateConfig::table(),
         ListenConfig::table(),
         SmtpConfig::table(),
-        SubmissionConfig::table(),
         rewrite::RewriteKeys::table(),
         SmtpClientConfig::table(),
-        RelayConfig::table(),
         LocalMailConfig::table(),
         SpamFilterConfig::table(),
         filter::DnsListKeys::table(),
@@ -423,8 +418,6 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     let acme = acme::read(&root.table("acme"));
     let needs_port_80 = acme.as_ref().is_some_and(|acme| !acme.uses_dns());
     let listen = root.table("listen");
-    let smtp = root.table("smtp");
-    let imap = root.table("imap");
     let login = root.table("login");
     let connections = root.table("connections");
     let bounds = ConnectionsConfig::read(&connections);
@@ -440,17 +433,14 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     });
     let memory = MemoryConfig::read(&root.table("memory"));
     let budget = memory.budget_bytes();
-    let smtp_config = SmtpConfig::read(&smtp, &bounds, budget);
-    let imap_config = ImapConfig::read(&imap, budget);
-    let size_max = smtp_config.message_size_max.max(imap_config.append_size_max);
     let mut config = Config {
         user,
         listen: ListenConfig::read(&listen, &roles, needs_port_80),
         roles,
         tls: listen::read_tls(&root.table("tls")),
         acme,
-        smtp: smtp_config,
-        submission: SubmissionConfig::read(&root.table("submission")),
+        smtp: SmtpConfig::read(&root.table("smtp"), &bounds),
+        submission: SubmissionConfig::default(),
         filter: filter::read(&root.table("filter")),
         sieve: SieveConfig::read(&root.table("sieve")),
         quota: QuotaConfig::read(&root.table("quota")),
@@ -460,14 +450,13 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         hook: hooks::read(root),
         rewrite: rewrite::read(root),
         smtp_client: smtp_client::read(root),
-        relay: relay::read(root),
         local: LocalMailConfig::read(&root.table("local"), &data_dir),
-        imap: imap_config,
+        imap: ImapConfig::read(&root.table("imap"), budget),
         pop3: Pop3Config::read(&root.table("pop3")),
         login: LoginConfig::read(&login, &bounds),
         ldap: ldap::read(&root.table("ldap")),
         oauth: oauth::read(&root.table("oauth")),
-        web: WebConfig::read(&root.table("web"), memory::message_share(budget, size_max)),
+        web: WebConfig::read(&root.table("web")),
         connections: bounds,
         search: SearchConfig::read(&root.table("search")),
         memory,
@@ -480,6 +469,8 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         hostname,
         data_dir,
     };
+    // All its keys are removed, and each has its own replacement.
+    root.table("submission").report_unknown_keys();
     root.report_unknown_keys();
     listen::default_managesieve(&mut config, &listen);
     checks::roles(&config, root, &listen);
@@ -492,8 +483,6 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     checks::addresses(&config, &listen, &admin, &cluster);
     checks::cluster(&config, &cluster);
     cold::check(&config, &cold);
-    checks::smtp_memory(&config.smtp, &smtp);
-    checks::imap_memory(&config.imap, &imap);
     checks::connections(&config.connections, &connections);
     Some(config)
 }

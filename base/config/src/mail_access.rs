@@ -6,7 +6,6 @@ use serde::Serialize;
 use super::{
     HiddenExtension,
     declaration::{defaults, settings},
-    memory::message_share,
     value::{ByteSize, TimeSpan, boolean, single_line, size, span, string_list},
 };
 
@@ -16,11 +15,6 @@ settings! {
     pub struct ImapConfig(budget: u64) for Plain("imap") {
         /// Maximum size of a message that a client can APPEND.
         append_size_max: ByteSize = "50MB", size("64KB", "1GB"), agree(Proxy);
-        /// Memory for messages being appended, shared by all sessions; when it is used up, further
-        /// APPEND commands wait. Must be at least twice `append_size_max` plus 1.1 MB.
-        memory_max: ByteSize, size("64MB", "1TB"),
-            default_is("the pool for messages in transit"), example("512MiB")
-            => |_| message_share(budget, append_size_max);
         /// Memory for message bodies that IMAP and POP3 clients read more than once. `"0B"`
         /// disables this cache.
         body_cache: ByteSize, size("0B", "1TiB"),

@@ -39,12 +39,6 @@ impl MemoryConfig {
     }
 }
 
-/// Returns the share of `budget` for messages in transit, raised to fit one of `size_max`.
-pub(crate) fn message_share(budget: u64, size_max: ByteSize) -> ByteSize {
-    let needed = pool_memory_min(size_max.0).next_multiple_of(MIB);
-    ByteSize(MemoryShare::Messages.of(budget).max(needed))
-}
-
 /// Most memory for caches and buffers that leaves room for the rest of the process, including spam
 /// models. It is above the default budget, because all caches are rarely full at once.
 fn tolerated(limit: MemoryLimit) -> u64 {
@@ -63,13 +57,11 @@ fn fitting_size_max(budget: u64) -> u64 {
 }
 
 impl Config {
-    /// Size of the pool for messages in transit. It fits the largest message and each `memory_max`.
+    /// Size of the pool for messages in transit: its share, raised to fit the largest message.
     pub fn message_memory(&self) -> ByteSize {
         let size_max = self.smtp.message_size_max.max(self.imap.append_size_max);
-        message_share(self.memory.budget_bytes(), size_max)
-            .max(self.smtp.memory_max)
-            .max(self.imap.memory_max)
-            .max(self.web.memory_max)
+        let needed = pool_memory_min(size_max.0).next_multiple_of(MIB);
+        ByteSize(MemoryShare::Messages.of(self.memory.budget_bytes()).max(needed))
     }
 
     /// Size of the staging area, for copies of messages that wait for the pool.
@@ -149,15 +141,10 @@ impl Config {
             false => budget,
         };
         let size_max = fitting_size_max(fitting_budget);
-        let for_smtp = message_share(budget, smtp.message_size_max).0;
-        let for_imap = message_share(budget, imap.append_size_max).0;
         let settings = [
             ("memory.budget", ByteSize(budget), fitting_budget),
             ("smtp.message_size_max", smtp.message_size_max, size_max),
             ("imap.append_size_max", imap.append_size_max, size_max),
-            ("smtp.memory_max", smtp.memory_max, for_smtp),
-            ("imap.memory_max", imap.memory_max, for_imap),
-            ("web.memory_max", self.web.memory_max, for_smtp.max(for_imap)),
             ("imap.body_cache", imap.body_cache, Bodies.of(budget)),
             ("store.block_cache", store.block_cache, BlockCache.of(budget)),
             ("store.write_buffer", store.write_buffer, WriteBuffers.of(budget)),
@@ -218,15 +205,11 @@ mod tests {
 
     #[test]
     fn explicit_sizes_override_their_shares() {
-        let tables = "[store]\nblock_cache = \"64MiB\"\n[web]\nmemory_max = \"200MiB\"";
+        let tables = "[store]\nblock_cache = \"64MiB\"";
         let config = node(512, tables);
         assert_eq!(config.store.block_cache.0, 64 * MIB);
-        assert_eq!(config.message_memory().0, 200 * MIB);
         let (_, remedy) = config.memory_warning_under(limit(1024)).unwrap();
-        assert_eq!(
-            remedy,
-            "raise memory.budget, or lower web.memory_max to 176MiB, store.block_cache to 8MiB"
-        );
+        assert_eq!(remedy, "raise memory.budget, or lower store.block_cache to 8MiB");
     }
 
     #[test]

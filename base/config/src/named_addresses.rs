@@ -9,7 +9,7 @@ use toml::de::DeValue;
 use crate::{Config, Setting, SettingTable, reader::TomlValue};
 
 impl Config {
-    /// Lists the dotted names of the settings that take mail addresses, such as `relay.senders`.
+    /// Lists the dotted names of the settings that take mail addresses, such as `local.senders`.
     pub fn address_settings() -> &'static [String] {
         static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
             let mut names = Vec::new();

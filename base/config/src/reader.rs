@@ -8,8 +8,9 @@ use toml::de::{DeTable, DeValue};
 use super::{
     SiteSettings,
     environment::{Environment, Variable, apply_site_setting},
-    former_keys::former_name,
-    key_locations, syntax_errors,
+    key_locations,
+    removed::describe_removed,
+    syntax_errors,
 };
 
 /// Maximum number of errors shown: about one screenful. An unrelated file would produce thousands.
@@ -221,16 +222,6 @@ impl<'r, 't> TableReader<'r, 't> {
     ) -> Option<T> {
         self.requested_keys.borrow_mut().push(name);
         self.reader.known.borrow_mut().push((self.path.clone(), name));
-        if let Some(former) = former_name(&self.path, name) {
-            self.requested_keys.borrow_mut().push(former);
-            if self.table?.contains_key(name) && self.table?.contains_key(former) {
-                let (old, new) = (self.full_key(former), self.full_key(name));
-                let text =
-                    format!("{old} is the former name of {new}, which is also set: remove one");
-                self.reader.report(self.line_of(former), text);
-            }
-        }
-        let name = self.written_name(name);
         let value = self.table?.get(name)?;
         match parse(&TomlValue { value: value.get_ref(), folder: self.reader.folder }) {
             Ok(parsed) => Some(parsed),
@@ -304,15 +295,8 @@ impl<'r, 't> TableReader<'r, 't> {
 
     /// Returns the line of a key, for errors that involve several values.
     pub fn line_of(&self, name: &str) -> Option<usize> {
-        let value = self.table?.get(self.written_name(name))?;
+        let value = self.table?.get(name)?;
         Some(self.reader.line(value.span().start))
-    }
-
-    /// Returns the name that the file uses for a key: the former name if only that is set.
-    fn written_name<'n>(&self, name: &'n str) -> &'n str {
-        let is_set = |key: &str| self.table.is_some_and(|table| table.contains_key(key));
-        let former = former_name(&self.path, name).filter(|former| is_set(former) && !is_set(name));
-        former.unwrap_or(name)
     }
 
     /// Reports all keys that were not read.
@@ -362,6 +346,9 @@ pub fn join_key(path: &str, name: &str) -> String {
 }
 
 fn describe_unknown_key(known: &[(String, &'static str)], path: &str, name: &str) -> String {
+    if let Some(text) = describe_removed(&join_key(path, name)) {
+        return text;
+    }
     let place =
         if path.is_empty() { "at the top level".to_owned() } else { format!("in [{path}]") };
     let text = format!("unknown key {name:?} {place}");

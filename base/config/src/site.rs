@@ -11,6 +11,7 @@ use crate::{
     environment::{find_setting, parse_value},
     key_locations::is_setting,
     reader::{join_key, nearest_name},
+    removed::{describe_removed, is_translated},
     syntax_errors::explain_syntax_error,
 };
 
@@ -51,7 +52,7 @@ impl SiteSettings {
 
     /// Values that a new site is founded with. The defaults stay as they are, for existing sites.
     pub fn for_new_site() -> SiteSettings {
-        let values = [("filter.trusted", "[]"), ("imap.search_visible_text", "true")];
+        let values = [("imap.search_visible_text", "true")];
         values.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
@@ -106,19 +107,17 @@ impl SiteSettings {
             if let Some(why) = why_local(&name, &value) {
                 return Err(format!("{name} must stay in each node's file: {why}"));
             }
-            if settings.0.insert(name.clone(), value.to_string()).is_some() {
-                return Err(format!("{name} is also set by its former name: remove one"));
-            }
+            settings.0.insert(name, value.to_string());
         }
         Ok(settings)
     }
 
-    /// Returns the current name of a site setting, or the names of all those in a table.
+    /// Returns the name of a site setting, or the names of all those in a table.
     ///
     /// # Errors
     /// Fails with the reason if there is none.
     pub fn names_under(name: &str) -> Result<Vec<String>, String> {
-        let (name, all) = (current_name(&name.trim().to_lowercase()), SiteSettings::names());
+        let (name, all) = (name.trim().to_lowercase(), SiteSettings::names());
         let is_below = |inner: &str, outer: &str| {
             inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.'))
         };
@@ -126,6 +125,9 @@ impl SiteSettings {
         let found = Vec::from_iter(found.cloned());
         if !found.is_empty() {
             return Ok(found);
+        }
+        if let Some(text) = describe_removed(&name) {
+            return Err(text);
         }
         let is_array = |known: &&String| table_kind(known) == Some(TableKind::Array);
         if let Some(array) = all.iter().filter(is_array).find(|known| is_below(&name, known)) {
@@ -171,7 +173,8 @@ impl SiteSettings {
 
     /// Returns the names that only a later version knows. Their values are ignored.
     pub fn unknown(&self) -> Vec<String> {
-        self.0.keys().filter(|name| !SiteSettings::knows(name)).cloned().collect()
+        let is_unknown = |name: &&String| !SiteSettings::knows(name) && !is_translated(name);
+        self.0.keys().filter(is_unknown).cloned().collect()
     }
 
     /// Returns the settings as they may be shown or logged.
@@ -272,13 +275,7 @@ pub(crate) fn table_kind(name: &str) -> Option<TableKind> {
     tables.find(|table| table.name == name && !name.is_empty()).map(|table| table.kind)
 }
 
-/// Replaces a former name.
-pub(crate) fn current_name(name: &str) -> String {
-    let (table, key) = name.rsplit_once('.').unwrap_or(("", name));
-    find_setting(table, key).map_or_else(|| name.to_owned(), |it| join_key(table, it.key))
-}
-
-/// Lists the values of a document under their current names.
+/// Lists the values of a document under their dotted names.
 pub(crate) fn flatten(document: Value) -> Vec<(String, Value)> {
     let (mut found, mut open) = (Vec::new(), vec![(String::new(), document)]);
     while let Some((name, value)) = open.pop() {
@@ -286,7 +283,7 @@ pub(crate) fn flatten(document: Value) -> Vec<(String, Value)> {
             Value::Table(table) if table_kind(&name) != Some(TableKind::Array) => {
                 open.extend(table.into_iter().map(|(key, value)| (join_key(&name, &key), value)));
             }
-            value => found.push((current_name(&name), value)),
+            value => found.push((name, value)),
         }
     }
     found.sort_by(|a, b| a.0.cmp(&b.0));

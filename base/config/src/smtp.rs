@@ -6,14 +6,13 @@ use serde::Serialize;
 use super::{
     ConnectionsConfig, HiddenExtension,
     declaration::{defaults, settings},
-    memory::message_share,
     value::{ByteSize, choice, number, size, string_list},
 };
 
 settings! {
     /// Limits of SMTP and LMTP.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-    pub struct SmtpConfig(connections: &ConnectionsConfig, budget: u64) for Plain("smtp") {
+    pub struct SmtpConfig(connections: &ConnectionsConfig) for Plain("smtp") {
         /// Maximum message size. A reload applies a new value only if it fits the memory that
         /// was set aside at startup.
         message_size_max: ByteSize = "50MB", size("64KB", "1GB"), reloadable, agree(Front);
@@ -30,11 +29,6 @@ settings! {
         /// with `for` from an address or network.
         hidden_extensions: Vec<HiddenExtension<IpNetwork>>, string_list(HiddenExtension::parse_smtp),
             reloadable, agree(Front), example(["LIMITS", "CHUNKING for 192.0.2.0/24"]);
-        /// Memory for messages being received, shared by all sessions; when it is used up, further
-        /// messages wait. Must be at least `message_size_max` plus 1.1 MB.
-        memory_max: ByteSize, size("64MB", "1TB"),
-            default_is("the pool for messages in transit"), example("1GB")
-            => |_| message_share(budget, message_size_max);
         // With the per-address limit as default, a client gains nothing by using several nodes.
         /// Maximum concurrent connections from one client to port 25, cluster-wide; 0 means no
         /// limit. For this and the next two limits, a client is an IPv4 address or an IPv6 /64. A
@@ -54,7 +48,7 @@ settings! {
 
 impl Default for SmtpConfig {
     fn default() -> SmtpConfig {
-        defaults(|section| SmtpConfig::read(section, &ConnectionsConfig::default(), u64::MAX))
+        defaults(|section| SmtpConfig::read(section, &ConnectionsConfig::default()))
     }
 }
 

@@ -3,18 +3,21 @@
 //! A field holds what the file says. The method of the same name applies the preset's default.
 
 mod patterns;
+mod table;
 #[cfg(test)]
 mod tests;
-mod translation;
 
+use std::net::IpAddr;
+
+use mailrook_net::IpNetwork;
 use serde::Serialize;
 
 pub use self::patterns::{ClientPattern, SigningDomain};
+pub(crate) use self::table::overlap;
 use super::{
     NetworkSetting,
     declaration::settings,
     reader::TableReader,
-    relay::reject_wide_network,
     value::{self, boolean, choice, number, parsed_string, single_line, string_list},
 };
 
@@ -115,6 +118,18 @@ const PRESETS: &[(&str, ClientPreset)] = &[
 ];
 
 impl SmtpClientConfig {
+    /// Returns the entry for networks whose inbound mail skips all checks.
+    pub fn unfiltered(networks: Vec<NetworkSetting>) -> SmtpClientConfig {
+        SmtpClientConfig {
+            preset: Some(ClientPreset::Gateway),
+            networks,
+            hooks: Some(false),
+            gateway: Some(false),
+            senders_authenticated: Some(true),
+            ..SmtpClientConfig::default()
+        }
+    }
+
     /// Returns the name, or else the clients that the entry matches.
     pub fn name(&self) -> String {
         self.name.clone().unwrap_or_else(|| {
@@ -155,7 +170,6 @@ impl SmtpClientConfig {
 
     /// Returns the limits on messages and recipients per hour for a network; 0 means no limit.
     pub fn hourly_limits(&self) -> (u64, u64) {
-        // The defaults of `[[relay]]` and `[submission]`.
         let (messages, recipients) = match self.preset {
             Some(ClientPreset::Device) => (100, 1_000),
             Some(ClientPreset::Application) => (1_000, 10_000),
@@ -193,6 +207,13 @@ impl SmtpClientConfig {
     /// Returns the beginning of the value of `spam_header` that means spam.
     pub fn spam_value(&self) -> &str {
         self.spam_value.as_deref().unwrap_or("yes")
+    }
+
+    /// True if every account may write in any name, but gets only its own domains' signatures.
+    pub fn allows_unsigned_authors(&self) -> bool {
+        self.logins.contains(&ClientPattern::Any)
+            && self.authors().contains(&ClientPattern::Any)
+            && self.signing_domains.is_none()
     }
 
     fn is(&self, preset: ClientPreset) -> bool {
@@ -283,6 +304,34 @@ fn check_unused_keys(client: &SmtpClientConfig, entry: &TableReader<'_, '_>) {
     if entry.line_of("spam_header").is_none() {
         refuse(&["spam_value"], "it needs spam_header");
     }
+}
+
+/// Refuses networks too large to belong to one site, which would create an open relay.
+pub(crate) fn reject_wide_network(network: IpNetwork) -> Result<IpNetwork, String> {
+    match has_strangers(&network) {
+        false => Ok(network),
+        true => Err(format!(
+            "{network} is too broad: untrusted hosts could send spam through this server without \
+             authentication (an open relay); list only the networks of your own devices, such as \
+             \"192.0.2.16/28\""
+        )),
+    }
+}
+
+/// True if a network is too large to belong to one site.
+pub(crate) fn has_strangers(network: &IpNetwork) -> bool {
+    let prefix_len_min = match network.base() {
+        IpAddr::V4(v4) => match v4.octets() {
+            // RFC 1918 and loopback.
+            [10 | 127, ..] => 8,
+            [172, 16..32, ..] => 12,
+            _ => 16,
+        },
+        // Unique local addresses (RFC 4193). Otherwise a site gets a /48 (RFC 6177).
+        IpAddr::V6(v6) if v6.is_unique_local() => 7,
+        IpAddr::V6(_) => 48,
+    };
+    network.prefix_len() < prefix_len_min
 }
 
 /// Parses the name of a Unix user or a header field (RFC 5322 §2.2).

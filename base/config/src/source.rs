@@ -12,8 +12,9 @@ use toml::{Table, Value};
 use crate::{
     Config, ConfigError, ConfigProblems, Environment, SiteSettings, TableKind,
     reader::{ConfigProblem, ConfigReader},
+    removed::{Translation, describe_client_table},
     shared_settings::MINIMAL,
-    site::{current_name, flatten, table_kind},
+    site::{flatten, table_kind},
 };
 
 /// Maximum size of the configuration file; guards against a wrong path.
@@ -152,7 +153,7 @@ impl ConfigSource {
                     let document = Value::Table(Table::from_iter([(name, table)]));
                     flatten(document).into_iter().map(|(name, _)| name).collect()
                 }
-                _ => vec![current_name(&name)],
+                _ => vec![name],
             };
             let origin = LocalOrigin::Variable(variable.name.clone());
             origins.extend(names.into_iter().map(|name| (name, origin.clone())));
@@ -164,11 +165,10 @@ impl ConfigSource {
         flatten(Value::Table(toml::from_str(&self.text).unwrap_or_default()))
     }
 
-    /// Leaves out unknown names and, on a node that authenticates nobody, `[ldap]` and `[oauth]`,
-    /// whose secrets it should not need.
+    /// On a node that authenticates nobody, leaves out `[ldap]` and `[oauth]`, whose secrets it
+    /// should not need.
     fn used(&self, site: &SiteSettings) -> SiteSettings {
         let mut used = site.clone();
-        used.retain(SiteSettings::knows);
         let authenticates = |config: Config| {
             config.roles != [NodeRole::Store]
                 || config.listen.serves_site()
@@ -187,10 +187,21 @@ impl ConfigSource {
 
     fn read(&self, site: &SiteSettings) -> (Option<Config>, Vec<ConfigProblem>) {
         let folder = self.path.parent().unwrap_or(Path::new("/"));
+        let current = site.current();
         let reader = ConfigReader::new(&self.text, folder).with_environment(&self.environment);
-        let reader = reader.with_site_settings(site);
+        let reader = reader.with_site_settings(&current);
         let config = reader.document().and_then(|document| crate::read(&reader.root(&document)));
-        (config, reader.into_problems())
+        let mut problems = reader.into_problems();
+        let Some(mut config) = config else { return (None, problems) };
+        if !problems.is_empty() {
+            for message in describe_client_table(self.file_values(), site, &config) {
+                let advice =
+                    ConfigProblem { line: None, variable: None, message, is_conflict: false };
+                problems.push(advice);
+            }
+        }
+        problems.extend(Translation::of(site).apply(&mut config));
+        (Some(config), problems)
     }
 
     fn problems(&self, problems: Vec<ConfigProblem>) -> ConfigProblems {

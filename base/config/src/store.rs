@@ -107,7 +107,7 @@ settings! {
         seeds: Vec<String> = [], string_list(seed);
         /// [Settings that must agree](#settings-that-must-agree) but differ on this node on
         /// purpose, so that `status` does not warn about them, such as `["outgoing.retry",
-        /// "relay"]`.
+        /// "hook"]`.
         may_differ: Vec<String> = [], string_list(setting_name), reloadable;
         /// Failure domain of this node, such as a rack or a site: up to 63 ASCII letters, digits
         /// and `._/-`. Replicas are spread across zones.
@@ -135,13 +135,16 @@ fn default_advertise(listen: &[ListenAddress], hostname: &Domain) -> String {
 }
 
 /// Parses the name of a key, such as `smtp.recipients_max`, or of an array of tables, such as
-/// `relay`.
+/// `hook`.
 fn setting_name(text: &str) -> Result<String, String> {
+    if let Some(error) = crate::removed::describe_removed(text) {
+        return Err(error);
+    }
     match key_locations::is_setting(text) {
         true => Ok(text.to_owned()),
         false => Err(format!(
             "{text:?} is not a setting: use the name that `mailrook status` shows, such as \
-             \"outgoing.retry\" or \"relay\""
+             \"outgoing.retry\" or \"hook\""
         )),
     }
 }

@@ -50,8 +50,6 @@ fn the_example_shows_the_defaults() {
     assert_eq!(shown.rewrite.len(), 1);
     default.smtp_client = shown.smtp_client.clone();
     assert_eq!(shown.smtp_client.len(), 1);
-    default.relay = shown.relay.clone();
-    assert_eq!(shown.relay.len(), 1);
     assert_eq!(shown, default);
     assert_eq!(shown.tls.certificate.len(), 1);
     // The example lacks a certificate and, where the system has no full name, the host's; nothing else.
@@ -427,25 +425,6 @@ fn what_cannot_work_together_is_named() {
         Err(problems) => problems.to_string().replace(FILE, "F"),
     };
     for (text, expected) in [
-        (
-            "[smtp]\nmessage_size_max = \"100MB\"\nmemory_max = \"64MB\"",
-            "F:6: smtp.message_size_max: messages of 100MB do not fit in smtp.memory_max = \
-             \"64MB\": set memory_max = \"102MB\" or more, or message_size_max = \"62MB\" or less",
-        ),
-        ("[smtp]\nmemory_max = \"102MB\"\nmessage_size_max = \"100MB\"", ""),
-        ("[smtp]\nmemory_max = \"64MB\"\nmessage_size_max = \"62MB\"", ""),
-        (
-            "[smtp]\nmessage_size_max = \"1GB\"\nmemory_max = \"1GB\"",
-            "F:6: smtp.message_size_max: messages of 1GB do not fit in smtp.memory_max = \"1GB\": \
-             set memory_max = \"1002MB\" or more, or message_size_max = \"998MB\" or less",
-        ),
-        (
-            "[imap]\nmemory_max = \"64MB\"",
-            "F:6: imap.append_size_max: messages of 50MB do not fit in imap.memory_max = \
-             \"64MB\": set memory_max = \"102MB\" or more, or append_size_max = \"31MB\" or less",
-        ),
-        ("[imap]\nmemory_max = \"64MB\"\nappend_size_max = \"31MB\"", ""),
-        ("[imap]\nmemory_max = \"102MB\"", ""),
         // A part's default gives way to a limit for the whole that is written; a written part does not.
         ("[connections]\nmax = 50", ""),
         (
@@ -737,7 +716,6 @@ fn settings_that_trust_strangers_get_a_warning() {
     for (table, key, open, closed) in [
         ("listen", "lmtp", "*:24", "10.0.0.1:24"),
         ("listen", "lmtp", "0.0.0.0:24", "unix:/run/lmtp"),
-        ("filter", "trusted", "0.0.0.0/0", "10.0.0.0/8"),
         ("login", "trusted", "::/0", "192.0.2.0/24"),
         ("connections", "proxies", "0.0.0.0/0", "192.0.2.8"),
         ("connections", "http_proxies", "0.0.0.0/0", "192.0.2.8"),

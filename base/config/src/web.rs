@@ -1,20 +1,19 @@
 //! Table `[web]`: mail client autoconfiguration, MTA-STS policies and the directory lookup, served
 //! over HTTPS.
 
-use mailrook_budget::sizing::MemoryShare;
 use mailrook_types::Domain;
 use serde::Serialize;
 
 use super::{
     declaration::{defaults, settings},
-    value::{ByteSize, boolean, choice, hostname, parsed_string, size},
+    value::{boolean, choice, hostname, parsed_string},
 };
 
 settings! {
     /// [Mail client autoconfiguration](../guides/accounts/mail-clients.md) and MTA-STS policies,
     /// served on `listen.https` and `listen.web`.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-    pub struct WebConfig(pool: ByteSize) for Plain("web") {
+    pub struct WebConfig for Plain("web") {
         /// Host name that mail clients connect to, such as one that resolves to all nodes.
         #[serde(skip_serializing_if = "Option::is_none")]
         mail_host: Option<Domain>, parsed_string(hostname), reloadable, agree(Web),
@@ -26,18 +25,12 @@ settings! {
         /// own domain, in the webmail and over JMAP. Set it to `false` if unrelated users share a
         /// domain, as at a mail provider.
         directory_lookup: bool = true, boolean, reloadable, agree(Web);
-        // A user's share holds eight requests of the maximum size, and two at the minimum.
-        /// [Memory for JMAP requests and responses](../reference/jmap.md#memory) in transit, of
-        /// which one user may use an eighth; when it is used up, clients are told to retry.
-        memory_max: ByteSize, size("160MB", "1TB"),
-            default_is("the pool for messages in transit"), example("640MB")
-            => |_| pool;
     }
 }
 
 impl Default for WebConfig {
     fn default() -> WebConfig {
-        defaults(|section| WebConfig::read(section, ByteSize(MemoryShare::Messages.bytes())))
+        defaults(WebConfig::read)
     }
 }
 

@@ -1,17 +1,11 @@
 //! Memory used by incoming messages. The servers reserve memory by these numbers, and configuration
 //! validation uses them to check that the limits are consistent.
 
-/// Most memory that an SMTP message reserves beyond its size while it arrives, in bytes.
-const SMTP_SLACK_MAX: u64 = (1 << 20) + 4096;
-
 /// Most bytes of a message that are on their way to a shard: sixteen chunks, and their frames.
 pub const STORE_UPLOAD_BYTES_MAX: u64 = 8 << 20;
 
 /// Limit on the total size of a MULTIAPPEND (RFC 3502), as a multiple of the limit per message.
 pub const APPEND_TOTAL_FACTOR: u64 = 2;
-
-/// Allowance for the metadata of one APPEND, in bytes: a KiB for each of a thousand messages.
-const APPEND_SLACK_MAX: u64 = 1 << 20;
 
 /// Returns the memory for storing a message of `size` bytes. Two forms of it exist at a time: as
 /// received and as edited, and then as edited and as compressed chunks.
@@ -33,14 +27,4 @@ pub const fn copied_message_peak(size: u64) -> u64 {
 /// quarters of a pool; the margin lets others arrive while the largest is stored.
 pub const fn pool_memory_min(size_max: u64) -> u64 {
     message_peak(size_max).saturating_mul(5) / 3
-}
-
-/// Returns the minimum SMTP memory limit that fits a message of `size_max` bytes.
-pub const fn smtp_memory_min(size_max: u64) -> u64 {
-    size_max.saturating_add(SMTP_SLACK_MAX)
-}
-
-/// Returns the minimum APPEND memory limit for messages of up to `append_limit` bytes.
-pub const fn append_memory_min(append_limit: u64) -> u64 {
-    append_limit.saturating_mul(APPEND_TOTAL_FACTOR).saturating_add(APPEND_SLACK_MAX)
 }

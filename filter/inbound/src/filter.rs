@@ -184,7 +184,7 @@ impl SmtpFilter for SpamFilter {
     }
 }
 
-/// True if an entry leaves the filter nothing to do, as `filter.trusted` does.
+/// True if an entry leaves the filter nothing to do.
 fn is_unfiltered(filtering: &ClientFiltering) -> bool {
     filtering.senders_authenticated
         && !(filtering.hooks || filtering.spam_filter || filtering.is_gateway)

@@ -18,7 +18,7 @@ use mailrook_net::{BlockingPool, ClientConnection, SessionRegistration, TlsAccep
 use mailrook_sasl::ChannelBindings;
 use mailrook_sharing::subscriptions::SharedSubscriptions;
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, SharedTables, budget::MemoryUse, meta::CredentialScope,
+    AccountDirectory, Mailstore, SharedTables, meta::CredentialScope,
     shard::limits::MAILDROP_RENEWAL_INTERVAL,
 };
 use mailrook_types::AccountId;
@@ -143,8 +143,6 @@ impl MailAccessContext {
         working: BlockingPool,
         settings: MailAccessSettings,
     ) -> Arc<MailAccessContext> {
-        let pool = store.memory_pool();
-        pool.set_cap(MemoryUse::Imap, settings.imap.memory_max.0);
         let body_cache = BodyCache::new(settings.imap.body_cache.as_usize());
         Arc::new(MailAccessContext {
             store,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use mailrook_admin_cli::{EffectiveConfig, SettingsCommand, run_settings};
-use mailrook_config::{Config, EXAMPLE, Environment, FORMER_KEYS};
+use mailrook_config::{EXAMPLE, Environment};
 use serde_json::{Value, json};
 
 use super::{CliError, Context, check::check};
@@ -66,7 +66,7 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             let EffectiveConfig { config, source, site, conflicts } = context.effective_config()?;
             warn_of_conflicts(conflicts, context);
             let config = config.masked();
-            let mut shown = with_origins(with_former_keys(&config), &origins);
+            let mut shown = with_origins(config.to_json().unwrap_or_default(), &origins);
             let text = config.to_toml().map_err(|error| CliError::Refused(error.to_string()))?;
             let text = match &site {
                 Some(site) => {
@@ -100,24 +100,6 @@ fn warn_of_conflicts(conflicts: Option<String>, context: &Context) {
 fn with_origins(mut shown: Value, origins: &[(String, String)]) -> Value {
     for (setting, variable) in origins {
         shown["environment"][setting] = json!(variable);
-    }
-    shown
-}
-
-/// Returns the configuration as JSON, with each renamed key under both names.
-fn with_former_keys(config: &Config) -> Value {
-    let mut shown = config.to_json().unwrap_or_default();
-    for (table, name, former) in FORMER_KEYS {
-        let tables = match shown.get_mut(table) {
-            Some(Value::Array(tables)) => tables.as_mut_slice(),
-            Some(table) => std::slice::from_mut(table),
-            None => continue,
-        };
-        for table in tables {
-            if let Some(value) = table.get(name).cloned() {
-                table[former] = value;
-            }
-        }
     }
     shown
 }

@@ -1,13 +1,10 @@
-//! Checks that each command, option, metric and setting of the previous release still works, or is in
+//! Checks that each command, option and metric of the previous release still works, or is in
 //! the changelog's table of old and new names.
 //!
-//! `tests/released` lists them: each command with its options, each metric with its labels, and the
-//! settings. The global options are listed once.
-
-use std::path::Path;
+//! `tests/released` lists them: each command with its options, and each metric with its labels.
+//! The global options are listed once.
 
 use clap::{Command, CommandFactory};
-use mailrook_config::Config;
 
 use super::Cli;
 
@@ -17,14 +14,6 @@ const CHANGELOG: &str = include_str!("../../../CHANGELOG.md");
 
 /// Another test keeps this page equal to the metrics of a running server.
 const METRIC_REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
-
-/// A key and its former name exclude each other, so one file cannot have both.
-const CONFIGURATIONS: [&str; 4] = [
-    include_str!("../../tests/released/configuration.toml"),
-    include_str!("../../tests/released/configuration-0.2.0.toml"),
-    include_str!("../../tests/released/configuration-0.3.0.toml"),
-    include_str!("../../tests/released/configuration-0.4.0.toml"),
-];
 
 /// True if the column "old" of the changelog's table has these words, in a row and as code.
 fn is_listed_as_old(words: &[&str]) -> bool {
@@ -74,13 +63,4 @@ fn metrics_exist_or_are_in_the_changelog() {
     };
     let missing = Vec::from_iter(METRICS.lines().filter(is_lost));
     assert!(missing.is_empty(), "list in CHANGELOG.md: {missing:?}");
-}
-
-#[test]
-fn settings_are_still_understood() {
-    for text in CONFIGURATIONS {
-        if let Err(problems) = Config::parse(text, Path::new("/etc/mailrook/mailrook.toml")) {
-            panic!("{problems}");
-        }
-    }
 }

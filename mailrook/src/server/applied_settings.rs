@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     const ROUTE: &str = "[[outgoing.route]]\ndomain = '*'\nhost = 'a.test'\nuser = 'u'\n\
-                         password_file = 'secret'\n[submission]\nauthors = 'any'\n";
+                         password_file = 'secret'\n[sieve]\nscripts_max = 7\n";
 
     fn node(folder: &tempfile::TempDir, tables: &str) -> AppliedSettings {
         let text = format!(
@@ -297,7 +297,7 @@ mod tests {
         let mut node = node(&folder, "");
         let (accepted, problems) = follow(&mut node, site(ROUTE));
         assert_eq!(accepted, "");
-        let refusal = "n1 cannot apply the site settings outgoing.route, submission.authors: \
+        let refusal = "n1 cannot apply the site settings outgoing.route, sieve.scripts_max: \
                        outgoing.route.password_file: the server's user cannot read";
         assert!(problems[0].starts_with(refusal), "{problems:?}");
 
@@ -309,14 +309,14 @@ mod tests {
         assert!(follow(&mut node, later.clone()).1[0].contains("the file is empty"));
 
         std::fs::write(folder.path().join("secret"), "p").unwrap();
-        let all = "outgoing.route smtp.recipients_max submission.authors".to_owned();
+        let all = "outgoing.route sieve.scripts_max smtp.recipients_max".to_owned();
         assert_eq!(follow(&mut node, later), (all, Vec::new()));
     }
 
     #[test]
     fn overrides_and_unknown_settings_are_problems_unless_intended() {
         let folder = tempfile::tempdir().unwrap();
-        let own = "may_differ = ['submission.authors']\n[submission]\nauthors = 'own'\n\
+        let own = "may_differ = ['sieve.scripts_max']\n[sieve]\nscripts_max = 8\n\
                    [[outgoing.route]]\ndomain = '*'\nhost = 'b.test'\n[smtp]\nrecipients_max = 500";
         let mut values = site(ROUTE);
         values.merge(SiteSettings::from_iter([("smtp.future".to_owned(), "1".to_owned())]));

@@ -46,7 +46,7 @@ pub(super) fn router(
     web_push: Option<WebPushServices>,
 ) -> Router {
     let message_bytes_max = running.config.read().smtp.message_size_max.0;
-    let memory_bytes_max = running.config.read().web.memory_max.as_usize();
+    let memory_bytes_max = running.config.read().message_memory().as_usize();
     let limits = Limits {
         // An upload may be a complete message for import.
         max_size_upload: message_bytes_max,

@@ -7,10 +7,7 @@ use mailrook_admin_api::ReloadResult;
 use mailrook_admin_host::stored_settings::StoredSettings;
 use mailrook_config::{Config, ConfigSource, SettingTable, TakesEffect};
 use mailrook_health::log_expiring_certificates;
-use mailrook_types::{
-    Timestamp,
-    message_memory::{pool_memory_min, smtp_memory_min},
-};
+use mailrook_types::{Timestamp, message_memory::pool_memory_min};
 use serde_json::Value;
 use tracing::{info, warn};
 
@@ -100,11 +97,9 @@ impl RunningServer {
         }
         self.log.set_level(merged.log.level)?;
         let is_of_smtp = |name: &&String| {
-            ["smtp.", "smtp_client", "submission.", "rewrite", "relay", "filter.trusted"]
-                .iter()
-                .any(|of| name.starts_with(of))
+            ["smtp.", "smtp_client", "rewrite"].iter().any(|of| name.starts_with(of))
         };
-        if live.iter().any(|name| is_of_smtp(&name)) {
+        if live.iter().any(|name| is_of_smtp(&name)) || config.submission != merged.submission {
             self.acceptors.change_smtp(&merged);
             if let Some(limiter) = self.listeners.limiter("smtp") {
                 limiter.set_uncounted(super::settings::mail_servers(&merged));
@@ -147,9 +142,7 @@ pub(super) fn in_force(old: &Config, new: &Config, certificates: bool) -> Config
     }
     merged.reload(new);
     let size_max = new.smtp.message_size_max.0;
-    if smtp_memory_min(size_max) > old.smtp.memory_max.0
-        || pool_memory_min(size_max) > old.message_memory().0
-    {
+    if pool_memory_min(size_max) > old.message_memory().0 {
         merged.smtp.message_size_max = old.smtp.message_size_max;
     }
     merged
@@ -250,10 +243,9 @@ mod tests {
         let mut new = config(
             "[imap]\nhidden_capabilities = ['IDLE']\nsearch_visible_text = true\nshare_with_groups = true\n\
              [listen]\npop3 = []\n[smtp]\nhidden_extensions = ['DSN']\nmessage_size_max = \"1MB\"\nrecipients_max = 500\n\
-             messages_per_connection_max = 5\nbare_newlines = \"normalise\"\nmemory_max = \"64MB\"\n[submission]\nauthors = \"any\"\n\
-             messages_per_hour = 5\nrecipients_per_hour = 5\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
+             messages_per_connection_max = 5\nbare_newlines = \"normalise\"\nclient_messages_per_minute = 5\n\
+             [[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
              [[smtp_client]]\npreset = 'gateway'\nnetworks = ['192.0.2.2']\n\
-             [[relay]]\nnetworks = [\"192.0.2.1\"]\nsenders = [\"@a.test\"]\n\
              [web]\nmail_host = \"mail.test\"\nmta_sts = \"off\"\ndirectory_lookup = false\n[login]\ntrusted = []\n[log]\nlevel = \"debug\"\n\
              [backup]\nto = \"s3://b\"\nrecipients = [\"age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq\"]\n\
              every = \"1h\"\nat = \"02:00\"\nkeep = \"1d\"\nkeep_daily = 2\nkeep_weekly = 3\nkeep_monthly = 4\nverify_every = \"1d\"\n\
@@ -263,7 +255,7 @@ mod tests {
              s3_access_key = 'a'\ns3_secret_key_file = 'f'\ns3_virtual_hosted = true\ns3_ca_file = 'c'\n",
         );
         let more = config(
-            "[filter]\nenabled = false\ntrusted = []\nspam_threshold = 6.0\nreject_threshold = 9.0\nforward_spam = true\n\
+            "[filter]\nenabled = false\nspam_threshold = 6.0\nreject_threshold = 9.0\nforward_spam = true\n\
              dmarc = 'score'\nforwarders = ['a.test']\ngreylist = 'all'\ngreylist_delay = '1s'\ngreylist_retry_within = '2h'\n\
              greylist_keep = '1d'\nearly_talkers = 'score'\ngreeting_pause = '0s'\nham_delay = '0s'\n\
              [[filter.list]]\nzone = 'bl.test'\npoints = 1.0\n\
@@ -279,12 +271,12 @@ mod tests {
         new.backup.s3_instance_role = true;
         new.cold.s3_instance_role = true;
         new.store.create = false;
-        new.cluster.may_differ = vec!["relay".to_owned()];
+        new.cluster.may_differ = vec!["hook".to_owned()];
         new.outgoing.wait_for_spf = false;
         new.hostname = mailrook_types::Domain::parse("other.test").unwrap();
         new.tls.certificate.clear();
         let (mut live, mut restart) = differences(&old, &new);
-        assert_eq!(restart, ["hostname", "listen.pop3", "smtp.memory_max"]);
+        assert_eq!(restart, ["hostname", "listen.pop3", "smtp.client_messages_per_minute"]);
         assert_eq!(live, TakesEffect::OnReload.setting_names());
 
         let merged = in_force(&old, &new, true);
@@ -298,19 +290,6 @@ mod tests {
         assert_eq!(differences(&old, &merged), (live, Vec::new()));
         let (tls, others) = differences(&merged, &new);
         assert_eq!([others, tls].concat(), restart);
-    }
-
-    /// Both settings change in the file, but the memory only after a restart: until then it could
-    /// not hold larger messages.
-    #[test]
-    fn larger_messages_wait_for_larger_memory() {
-        let old = config("[smtp]\nmemory_max = \"64MB\"\n");
-        let new = config("[smtp]\nmessage_size_max = \"100MB\"\nmemory_max = \"1GB\"\n");
-        let merged = in_force(&old, &new, true);
-        assert_eq!(merged, old);
-        let restarted = config("[smtp]\nmemory_max = \"1GB\"\n");
-        let larger = in_force(&restarted, &new, true).smtp.message_size_max;
-        assert_eq!(larger, new.smtp.message_size_max);
     }
 
     #[test]
@@ -350,7 +329,7 @@ mod tests {
                 let full = match table.as_str() {
                     "" => name.to_owned(),
                     "tls.certificate" => continue,
-                    "rewrite" | "relay" | "smtp_client" | "filter.list" => table.clone(),
+                    "rewrite" | "smtp_client" | "filter.list" => table.clone(),
                     table => format!("{table}.{name}"),
                 };
                 let restarts = table_restarts || comment.contains("(restart)");

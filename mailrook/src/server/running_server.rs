@@ -498,7 +498,6 @@ impl ServerHost for RunningServer {
                 site,
                 listeners: self.listeners.addresses(),
                 skipped_services: skipped.map(|(service, _)| service).collect(),
-                authors: config.submission.authors,
                 local_mail_to: config.local.mail_to.clone(),
             })
         }
@@ -627,7 +626,7 @@ impl ServerHost for RunningServer {
     }
 
     fn has_trusted_hosts(&self) -> bool {
-        !self.config.read().trusted_hosts().is_empty()
+        self.config.read().has_trusted_hosts()
     }
 
     fn has_route_for(&self, domain: &Domain) -> bool {

@@ -18,7 +18,7 @@ pub fn mail_servers(config: &Config) -> Vec<IpNetwork> {
     entries.flat_map(|it| networks(&it.networks)).collect()
 }
 
-/// Builds the SMTP and LMTP settings from `[smtp]`, `[submission]`, `[local]`, `[[rewrite]]` and
+/// Builds the SMTP and LMTP settings from `[smtp]`, `[local]`, `[[rewrite]]` and
 /// the client table.
 pub fn smtp_server(config: &Config) -> SmtpServerSettings {
     SmtpServerSettings {
@@ -26,7 +26,7 @@ pub fn smtp_server(config: &Config) -> SmtpServerSettings {
         smtp: config.smtp.clone(),
         submission: config.submission.clone(),
         rewrite_rules: config.rewrite.clone(),
-        clients: config.smtp_clients(),
+        clients: config.smtp_client.clone(),
         local_mail_to: config.local.mail_to.clone(),
         ..SmtpServerSettings::new(config.hostname.clone())
     }

@@ -165,8 +165,8 @@ impl Node {
         if self.keeps_root || !self.environment.is_empty() {
             command.arg("--keep-root");
         }
-        // A new site would filter the tests' mail, which comes from loopback.
-        if !fs::read_to_string(&self.config).unwrap().contains("trusted = ") {
+        // The variable would override the file's client table.
+        if !fs::read_to_string(&self.config).unwrap().contains("smtp_client") {
             command.env(TRUSTED.0, TRUSTED.1);
         }
         command.envs(self.environment.iter().copied());

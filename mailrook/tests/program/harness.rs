@@ -19,8 +19,15 @@ use tokio::runtime::Runtime;
 /// Timeout of a debug build on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Variable that keeps the default of `filter.trusted` at a new site.
-pub const TRUSTED: (&str, &str) = ("MAILROOK__FILTER__TRUSTED", "127.0.0.0/8,::1/128");
+/// Variable that lets the tests' mail, which comes from loopback, bypass the filter.
+pub const TRUSTED: (&str, &str) = (
+    "MAILROOK__SMTP_CLIENT",
+    "[{ preset = 'gateway', networks = ['127.0.0.0/8', '::1'], hooks = false, gateway = false, \
+     senders_authenticated = true }]",
+);
+
+/// Line of a configuration file whose node does not get [`TRUSTED`].
+pub const UNTRUSTED: &str = "# Loopback is in no smtp_client entry.\n";
 
 /// Command of the program, without variables of this shell.
 pub fn mailrook(arguments: &[&str]) -> Command {
@@ -76,7 +83,7 @@ impl Dev {
             command.args(["--accounts", "2"]);
         }
         let temporary = tempfile::tempdir().unwrap();
-        command.env("TMPDIR", temporary.path());
+        command.env("TMPDIR", temporary.path()).envs([TRUSTED]);
         command.args(arguments).envs(environment.iter().copied());
         let mut child =
             command.stdout(Stdio::piped()).stderr(log.reopen().unwrap()).spawn().unwrap();

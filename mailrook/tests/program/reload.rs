@@ -61,11 +61,18 @@ fn reload_applies_live_settings_but_not_those_that_need_a_restart() {
     let text = std::fs::read_to_string(dev.config()).unwrap();
     let hostname = text.lines().find(|line| line.starts_with("hostname = ")).unwrap();
     edit(&dev, hostname, "hostname = \"renamed.test\"");
-    edit(&dev, "[login]", "[smtp]\nmessage_size_max = \"1MB\"\nmemory_max = \"64MB\"\n[login]");
+    edit(
+        &dev,
+        "[login]",
+        "[smtp]\nmessage_size_max = \"1MB\"\nclient_messages_per_minute = 9\n[login]",
+    );
     for _ in 0..2 {
         let (code, said, _) = dev.admin(&["reload"]);
         assert_eq!(code, 0);
-        assert!(said.contains("only after a restart: hostname, smtp.memory_max."), "{said}");
+        assert!(
+            said.contains("only after a restart: hostname, smtp.client_messages_per_minute."),
+            "{said}"
+        );
     }
     let (mut fresh, said) = Session::open(dev.port("smtp"));
     assert_eq!(said, greeting);
@@ -101,7 +108,8 @@ async fn reload_applies_a_blocklist_and_a_sieve_limit() {
     dns.add_records("spam.test A 192.0.2.1\nspam.test.s3cr3t.dbl.test A 127.0.0.2");
     let mut machines = Machines::new(1);
     let servers = format!("[dns]\nservers = ['{}']\ndnssec = 'off'\n", dns.address());
-    start_with(&mut machines, &format!("{servers}[filter]\ntrusted = ['127.0.0.1']\n"));
+    let gateway = "[[smtp_client]]\npreset = 'gateway'\nnetworks = ['127.0.0.1']\n";
+    start_with(&mut machines, &format!("{servers}{gateway}[filter]\n"));
     let (node, script) = (&machines.nodes[0], machines.data("script"));
     std::fs::write(&script, "keep;").unwrap();
     let put =
@@ -109,7 +117,7 @@ async fn reload_applies_a_blocklist_and_a_sieve_limit() {
     node.done(&put("first"));
 
     let text = std::fs::read_to_string(node.config()).unwrap();
-    std::fs::write(node.config(), text.replace("trusted = ['127.0.0.1']", "trusted = []")).unwrap();
+    std::fs::write(node.config(), text.replace(gateway, "")).unwrap();
     node.configure(
         "greylist = 'never'\ngreeting_pause = '0s'\n[sieve]\nscripts_max = 1\n\
          [[filter.list]]\nzone = 's3cr3t.dbl.test'\nof = 'domain'\npoints = 0.5\n",
@@ -137,7 +145,7 @@ fn changed_secret_is_in_use_when_reload_returns() {
         format!("[[hook]]\nkind = 'rspamd'\naddress = '{address}'\npassword_file = {file:?}");
     start_with(
         &mut machines,
-        &format!("{}[filter]\ntrusted = []\nenabled = false\n{hook}", failing_dns()),
+        &format!("{}{}[filter]\nenabled = false\n{hook}", failing_dns(), crate::harness::UNTRUSTED),
     );
     let node = &machines.nodes[0];
     std::fs::write(&file, "").unwrap();

@@ -47,6 +47,7 @@ fn start(web: u16, more: &str) -> Machines {
     let (listen, connections) = settings.split_once("\n\n").unwrap();
     let config = fs::read_to_string(node.config()).unwrap();
     fs::write(node.config(), config.replace("[listen]", listen)).unwrap();
+    node.configure(crate::harness::UNTRUSTED);
     node.configure(&format!("{connections}{more}{}", failing_dns()));
     machines.start(1);
     let node = &machines.nodes[0];

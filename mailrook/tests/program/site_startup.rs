@@ -24,7 +24,6 @@ fn restored_site_starts_with_its_settings_once_it_has_their_files() {
     let [old, new] = &mut machines.nodes[..] else { panic!("two nodes") };
     old.done(&["cluster", "init"]);
     start(old);
-    // The founder sets `filter.trusted` itself, so that is not stored.
     assert!(shows(old, "search_visible_text = true"));
     assert!(!old.run(&["status"]).1.contains("overrides"));
 

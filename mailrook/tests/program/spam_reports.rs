@@ -31,7 +31,8 @@ fn until_delivered_to(node: &Node, imap: &mut Session, mailbox: &str) {
 #[test]
 fn report_sends_the_next_message_to_junk_until_it_is_undone() {
     let mut machines = Machines::new(1);
-    machines.nodes[0].configure("[filter]\ntrusted = []\ngreylist = \"never\"\n");
+    machines.nodes[0].configure(crate::harness::UNTRUSTED);
+    machines.nodes[0].configure("[filter]\ngreylist = \"never\"\n");
     machines.nodes[0].configure(&failing_dns());
     machines.start(1);
     let node = &machines.nodes[0];

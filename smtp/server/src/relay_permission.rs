@@ -189,7 +189,8 @@ mod tests {
 
     fn permit(senders: &[&str]) -> RelayPermission {
         let table = format!(
-            "[[relay]]\nnetworks = ['10.0.0.0/8']\nsenders = {senders:?}\nrecipients_per_hour = 0"
+            "[[smtp_client]]\npreset = 'device'\nname = 'relay 10.0.0.0/8'\n\
+             networks = ['10.0.0.0/8']\nsenders = {senders:?}\nrecipients_per_hour = 0"
         );
         let entries = SmtpClientConfig::parse_all(&table).unwrap();
         RelayPermission::for_network(&entries[0], &Domain::parse("m.test").unwrap()).unwrap()

@@ -13,9 +13,7 @@ use mailrook_net::{
 use mailrook_pacing::LogLimiter;
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{BareNewlinePolicy, ForwardPath, SmtpServiceKind, SmtpSessionConfig};
-use mailrook_store_api::{
-    self as store_api, AccountDirectory, Mailstore, budget::MemoryUse, meta::LoginAccount,
-};
+use mailrook_store_api::{self as store_api, AccountDirectory, Mailstore, meta::LoginAccount};
 use mailrook_types::{ReversePath, StoreClientId};
 
 use crate::{
@@ -117,8 +115,6 @@ impl SmtpServerState {
 impl SmtpServer {
     /// Creates a server.
     pub fn new(settings: SmtpServerSettings, services: SmtpServerDependencies) -> SmtpServer {
-        let pool = services.mailstore.memory_pool();
-        pool.set_cap(MemoryUse::Smtp, settings.smtp.memory_max.0);
         let rate = Arc::new(RateLimiter::new(&settings.smtp));
         let directory = &services.directory;
         let gate = services.outgoing.clone();
@@ -140,7 +136,7 @@ impl SmtpServer {
 
     /// Returns a server that uses other settings for new sessions; existing sessions keep theirs.
     /// Both servers share the per-process counters, memory pool and rate limiter, so
-    /// `smtp.memory_max` and the rate limits for clients keep their original values.
+    /// the rate limits for clients keep their original values.
     pub fn with_settings(&self, settings: SmtpServerSettings) -> SmtpServer {
         let SmtpServerState {
             settings: _,

@@ -16,7 +16,7 @@ pub struct SmtpServerSettings {
     pub system_names: Vec<Domain>,
     /// Table `[smtp]`.
     pub smtp: SmtpConfig,
-    /// Table `[submission]`.
+    /// Default sending limits of users.
     pub submission: SubmissionConfig,
     /// Rules for rewriting addresses.
     pub rewrite_rules: Vec<RewriteConfig>,

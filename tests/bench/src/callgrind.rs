@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use mailrook_tests::harness::wait_until;
+use mailrook_tests::harness::{trust_loopback, wait_until};
 use mailrook_tests::peer::run_command;
 use tempfile::TempDir;
 
@@ -80,7 +80,9 @@ impl Callgrind {
         let binary = fs::read_link(format!("/proc/{}/exe", node.info().nodes[0].pid))?;
         node.kill_node(0)?;
         let [program, options @ ..] = wrapper(folder.path());
-        let server = Command::new(program)
+        let mut command = Command::new(program);
+        trust_loopback(&mut command, "");
+        let server = command
             .args(options)
             .arg(binary)
             .args(["serve", "--keep-root", "--end-with-stdin", "--config"])

@@ -18,7 +18,7 @@ pub(crate) const CONFIGURATION: Target = Target {
             Some(code) if !code.starts_with(' ') => format!("{code}\n"),
             _ => format!("{line}\n"),
         };
-        let some = "[smtp]\nmessage_size_max = \"70MB\"\nmemory_max = \"64MB\"\n[connections]\nmax = 50\nproxies = \
+        let some = "[smtp]\nmessage_size_max = \"70MB\"\n[connections]\nmax = 50\nproxies = \
                     [\"10.0.0.0/8\", \"2001:db8::/32\"]\nlogin_timeout = \"1m30s\"\n[listen]\nlmtp = \
                     [\"unix:/run/lmtp.sock\"]\nsmtp = [\"systemd:mx\", \"[::1]:2525\", \"192.0.2.1:25\"]\n";
         vec![

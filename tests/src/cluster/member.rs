@@ -15,7 +15,7 @@ use super::network::Network;
 use super::shim::Control;
 use super::space::Space;
 use super::{ServerCertificate, SmallDisk};
-use crate::harness::{MemoryCgroups, Ports, http_get, mailrook_bin, wait_until};
+use crate::harness::{MemoryCgroups, Ports, http_get, mailrook_bin, trust_loopback, wait_until};
 
 /// Ports of every node: each has its own loopback. Other systems reach a node at its address and
 /// port 25.
@@ -219,12 +219,10 @@ impl Member {
         }
         self.control.load(&mut command);
         command.arg("serve");
+        trust_loopback(&mut command, &fs::read_to_string(&self.config)?);
         // The tests expect the defaults, not the values that a new site stores.
         if mailrook_bin().is_ok_and(|this| this == self.program) && *HAS_NEW_SITE_VALUES {
             command.env("MAILROOK__IMAP__SEARCH_VISIBLE_TEXT", "false");
-            if !fs::read_to_string(&self.config)?.contains("trusted = ") {
-                command.env("MAILROOK__FILTER__TRUSTED", "127.0.0.0/8,::1/128");
-            }
         }
         if [PLANT, "MAILROOK_FEATURE_LEVEL_MAX"]
             .iter()

@@ -9,7 +9,7 @@ mod shared;
 pub use binary::mailrook_bin;
 pub use cgroup::{CpuCgroups, MemoryCgroups};
 pub use mailrook_test_wait::wait_until;
-pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports};
+pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports, trust_loopback};
 pub use proc::{
     ProcessTree, ResidentMemory, Usage, cpu_ns, cpu_of_self_ms, pss_kib, raise_file_limit,
 };

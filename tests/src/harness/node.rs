@@ -404,6 +404,7 @@ impl Node {
         if let Some(cgroups) = &self.cgroups {
             command = cgroups.wrap(index, &command);
         }
+        trust_loopback(&mut command, &fs::read_to_string(&self.info.config[index])?);
         for (_, name, value) in environment.iter().filter(|(node, ..)| *node == index) {
             command.env(name, value);
         }
@@ -490,6 +491,16 @@ impl Node {
     }
 }
 
+/// Lets the tests' mail, which comes from loopback, bypass the filter of the server that `command`
+/// starts, unless the text of its configuration mentions `smtp_client`.
+pub fn trust_loopback(command: &mut Command, configuration: &str) {
+    let entries = "[{ preset = 'gateway', networks = ['127.0.0.0/8', '::1'], hooks = false, gateway = false, \
+                   senders_authenticated = true }]";
+    if !configuration.contains("smtp_client") {
+        command.env("MAILROOK__SMTP_CLIENT", entries);
+    }
+}
+
 impl Drop for Node {
     fn drop(&mut self) {
         self.guard.release();
@@ -540,6 +551,7 @@ fn launch(
     if options.plaintext {
         command.arg("--plaintext");
     }
+    trust_loopback(&mut command, "");
     command.envs(&options.environment).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log_file);
     // Its own process group, so that all its child processes can be ended with it.
     let mut child = command.process_group(0).spawn()?;

@@ -50,8 +50,8 @@ fn concurrent_copies_match_their_answers_and_fail_no_quiet_user() {
 #[ignore = "needs --long"]
 fn concurrent_large_messages_of_all_protocols_arrive_on_a_small_node() {
     let mut node = Node::start(2).unwrap();
-    // The budget of a machine with 512 MiB. The SMTP senders exceed their cap, so some must wait.
-    node.restart_with("[memory]\nbudget = \"320MiB\"\n[smtp]\nmemory_max = \"64MB\"\n").unwrap();
+    // The budget of a machine with 512 MiB. The senders exceed the pool, so some must wait.
+    node.restart_with("[memory]\nbudget = \"320MiB\"\n").unwrap();
     assert_uploads_arrive(&node, [8, 2, 2], 10_000_000, TIMEOUT);
 }
 

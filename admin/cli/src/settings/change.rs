@@ -19,6 +19,7 @@ pub(super) fn set(
     given.unmask(&new).map_err(CliError::Refused)?;
     let names = Vec::from_iter(given.iter().map(|(name, _)| name.to_owned()));
     new.merge(given);
+    warn_of_translated(&new, &names, context);
     let outcome = store(&export, &new, consent, context)?;
     report(&outcome, overrides(&outcome.nodes, &names), context)
 }
@@ -49,7 +50,17 @@ pub(super) fn unset(
     }
     let mut new = old;
     new.retain(|name| !names.iter().any(|unset| unset == name));
+    warn_of_translated(&new, &names, context);
     report(&store(&export, &new, consent, context)?, overriding, context)
+}
+
+/// Warns if the client table is changed, but other stored settings still add to it.
+fn warn_of_translated(new: &SiteSettings, names: &[String], context: &Context) {
+    if names.iter().any(|name| name == "smtp_client")
+        && let Some(note) = new.translation_note()
+    {
+        context.output.warn(&note);
+    }
 }
 
 /// Tries the change, and makes it after confirmation.

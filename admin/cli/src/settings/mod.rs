@@ -9,7 +9,9 @@ use std::{collections::BTreeMap, env, ffi::OsString, path::PathBuf, time::Durati
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{AdminClient, SettingsExport, SettingsRequest};
-use mailrook_config::{Config, ConfigError, ConfigSource, Environment, SiteSettings};
+use mailrook_config::{
+    AdminSocketConfig, Config, ConfigError, ConfigSource, Environment, SiteSettings,
+};
 
 pub use self::origins::annotate_origins;
 use crate::{CliError, Context};
@@ -104,8 +106,9 @@ impl Context {
     pub fn effective_config(&self) -> Result<EffectiveConfig, CliError> {
         self.require_local()?;
         let source = ConfigSource::load(self.config_path())?;
-        let (config, conflicts) = source.local_config().map_err(ConfigError::from)?;
-        let (client, call) = (AdminClient::new(&config.admin.socket), SettingsRequest::export());
+        // The errors of a file are more precise with the site settings.
+        let socket = AdminSocketConfig::find(self.config_path())?.path;
+        let (client, call) = (AdminClient::new(&socket), SettingsRequest::export());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let reply = runtime.ok().and_then(|runtime| {
             let reply =
@@ -114,6 +117,7 @@ impl Context {
         });
         let export = reply.and_then(|reply| call.decoder.decode(reply.ok()?).ok());
         let Some(export) = export else {
+            let (config, conflicts) = source.local_config().map_err(ConfigError::from)?;
             let conflicts = conflicts.map(|problems| problems.to_string());
             return Ok(EffectiveConfig { config, source, site: None, conflicts });
         };

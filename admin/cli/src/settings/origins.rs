@@ -19,11 +19,14 @@ pub fn annotate_origins(
         let origin = match own.get(&name) {
             Some(LocalOrigin::File(_)) => "file",
             Some(LocalOrigin::Variable(variable)) => variable,
-            None if site.get(&name).is_some() => "cluster",
+            None if site.get(&name).is_some() || name == "smtp_client" => "cluster",
             None => "default",
         };
         text.insert_str(end, &format!("  # {origin}"));
         origins.insert(name, origin.to_owned());
+    }
+    if let Some(note) = site.translation_note() {
+        text.insert_str(0, &format!("# {note}\n"));
     }
     (text, origins)
 }

@@ -104,8 +104,8 @@ impl RequestHandler {
 
     /// Warns that some mail has neither an authenticated sender nor an original client.
     fn trusted_warning(&self) -> Option<String> {
-        let text = "mail from filter.trusted has no authenticated sender or original client to \
-                    match; give a gateway or MTA an [[smtp_client]] entry instead";
+        let text = "mail from an unfiltered [[smtp_client]] has no authenticated sender or \
+                    original client to match; for a gateway, set gateway = true";
         self.host.has_trusted_hosts().then(|| text.to_owned())
     }
 

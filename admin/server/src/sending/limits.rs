@@ -7,6 +7,7 @@ use mailrook_sender::{
     CountedUnit, CounterName, HoldRecord, LimitIndex, LimitOverrides, SendingLimit,
 };
 use mailrook_shared_state::policies;
+use mailrook_smtp_server::SendingLimits;
 use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Domain, Timestamp};
 
@@ -121,12 +122,18 @@ impl RequestHandler {
         domain: Option<&Domain>,
     ) -> LimitInfo {
         let configured = self.host.configured_sending_limits();
+        let default = SendingLimits::default();
+        let origin = |is_default: bool| if is_default { "default" } else { "configuration" };
         let (per_hour, set_by) = match (index.find(limit, account, domain), limit) {
             (Some((value, PolicySubject::Account(_))), _) => (Some(value), "account"),
             (Some((value, PolicySubject::Domain(_))), _) => (Some(value), "domain"),
             (Some((value, _)), _) => (Some(value), "site"),
-            (None, SendingLimit::Messages) => (configured.messages, "configuration"),
-            (None, SendingLimit::Recipients) => (configured.recipients, "configuration"),
+            (None, SendingLimit::Messages) => {
+                (configured.messages, origin(configured.messages == default.messages))
+            }
+            (None, SendingLimit::Recipients) => {
+                (configured.recipients, origin(configured.recipients == default.recipients))
+            }
             (None, _) => (None, "default"),
         };
         LimitInfo {

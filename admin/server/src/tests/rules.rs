@@ -107,7 +107,7 @@ async fn what_needs_authentication_warns_of_trusted_networks() {
         (senders("anyone"), false),
     ] {
         let reply = server.ask(request).await.to_string();
-        assert_eq!(reply.contains("filter.trusted"), warns, "{reply}");
+        assert_eq!(reply.contains("unfiltered [[smtp_client]]"), warns, "{reply}");
     }
 }
 

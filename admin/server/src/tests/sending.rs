@@ -36,7 +36,7 @@ async fn each_limit_comes_from_the_most_specific_owner() {
         |per_hour: Value, set_by: &str| json!({"per_hour": per_hour, "set_by": set_by, "count": 0});
     let expected = json!({
         "messages": limit(json!(7), "domain"),
-        "recipients": limit(json!(10_000), "configuration"),
+        "recipients": limit(json!(10_000), "default"),
         "hold_recipients": limit(Value::Null, "default"),
         "hold_bounces": limit(Value::Null, "account"),
     });

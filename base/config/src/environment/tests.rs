@@ -88,7 +88,7 @@ fn every_declared_setting_has_a_variable() {
 
 #[test]
 fn variables_override_the_file() {
-    let file = format!("{LEAST}[filter]\njudge = true\n[cluster]\nname = 'a'\nzone = 'z'");
+    let file = format!("{LEAST}[filter]\nenabled = true\n[cluster]\nname = 'a'\nzone = 'z'");
     let variables = "CLUSTER__NAME=7\nCLUSTER__ZONE=\nFILTER__ENABLED=False\n\
         LISTEN__SMTP=[::1]:25, 127.0.0.1:25\nLISTEN__POP3=[]\nTLS__CERTIFICATE__0__KEY=c";
     let same = LEAST.replace("'b'", "'c'")

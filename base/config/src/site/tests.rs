@@ -87,7 +87,7 @@ fn adoption_keeps_a_table_that_a_variable_completes() {
 #[test]
 fn adoption_compares_meanings_and_keeps_what_names_a_machine() {
     let file = format!(
-        "{NODE}[smtp]\nmessage_size_max = '2MB'\nrecipients_max = 200\n[filter]\njudge = false\n\
+        "{NODE}[smtp]\nmessage_size_max = '2MB'\nrecipients_max = 200\n[filter]\nenabled = false\n\
          [[outgoing.route]]\ndomain = 'a.test'\nhelo = 'h.test'\n"
     );
     let stored = site("smtp.message_size_max = '2000KB'\nsmtp.recipients_max = 300");
@@ -99,24 +99,25 @@ fn adoption_compares_meanings_and_keeps_what_names_a_machine() {
     );
     assert_eq!(adoption.added, site("filter.enabled = false"));
     assert_eq!(adoption.kept[0].0, "outgoing.route");
-    let mixed = format!("smtp = {{ recipients_max = 200, memory_max = '1GB' }}\n{NODE}");
+    let mixed =
+        format!("smtp = {{ recipients_max = 200, messages_per_connection_max = 5 }}\n{NODE}");
     assert!(source(&mixed, &[]).adopt(&stored).unwrap_err().contains("inline table"));
 }
 
 #[test]
 fn environment_overrides_file_overrides_cluster() {
     let mut stored = site(
-        "[smtp]\nrecipients_max = 300\nmessage_size_max = '3MB'\n[submission]\nmessages_per_hour = 3\n\
+        "[smtp]\nrecipients_max = 300\nmessage_size_max = '3MB'\n[sieve]\nscripts_max = 3\n\
          [filter]\nenabled = true\n[[filter.list]]\nzone = 'bl.test'\npoints = 1.0",
     );
     stored.merge(SiteSettings::from_iter([("smtp.later".to_owned(), "1".to_owned())]));
     let file = format!(
-        "{NODE}[smtp]\nrecipients_max = 200\nmessage_size_max = '2MB'\n[filter]\njudge = false\nlist = []"
+        "{NODE}[smtp]\nrecipients_max = 200\nmessage_size_max = '2MB'\n[filter]\nenabled = false\nlist = []"
     );
     let node = source(&file, &[("MAILROOK__SMTP__RECIPIENTS_MAX", "100")]);
-    let Config { smtp, filter, submission, .. } = node.config(&stored).unwrap();
+    let Config { smtp, filter, sieve, .. } = node.config(&stored).unwrap();
     assert_eq!((smtp.recipients_max, smtp.message_size_max.0), (100, 2_000_000));
-    assert_eq!(submission.messages_per_hour, 3);
+    assert_eq!(sieve.scripts_max, 3);
     assert!(!filter.enabled && filter.list.is_empty());
     let origins = node.origins();
     assert_eq!(origins["filter.enabled"], LocalOrigin::File("/etc/F".into()));

@@ -1,7 +1,6 @@
-//! Validation of the client table, and the translation of other settings into it.
+//! Validation of the client table.
 
-use super::SmtpClientConfig;
-use crate::testing::{assert_shown_whole, parse};
+use crate::testing::parse;
 
 #[test]
 fn unsafe_and_ineffective_entries_are_refused() {
@@ -25,23 +24,11 @@ fn unsafe_and_ineffective_entries_are_refused() {
 }
 
 #[test]
-fn translated_settings_are_valid_entries() {
-    let config = parse(
-        "[[smtp_client]]\npreset = 'mta'\nnetworks = ['10.1.1.1']\nsigning_domains = ['*.a.test']\n\
-         [[relay]]\nnetworks = ['10.1.0.0/16']\nsenders = ['@a.test']\n\
-         [filter]\ntrusted = ['10.1.2.0/24', '40.92.0.0/15']\n[submission]\nauthors = 'any'\n",
-    )
-    .unwrap();
-    assert_shown_whole(&config);
-    let clients = config.smtp_clients();
-    let rights = clients.iter().map(|it| (it.relay(), it.hooks(), it.spam_filter()));
-    let (unfiltered, filtered) = ((true, true, false), (true, true, true));
-    assert_eq!(
-        Vec::from_iter(rights),
-        [unfiltered, unfiltered, filtered, (false, false, false), filtered]
-    );
-    assert_eq!(clients[1].networks, config.filter.trusted[..1]);
-    assert_eq!(clients[1].name(), "relay 10.1.0.0/16");
-    let text: String = clients.iter().map(SmtpClientConfig::to_toml).collect();
-    assert_eq!(SmtpClientConfig::parse_all(&text).unwrap(), clients);
+fn open_relay_is_refused() {
+    for network in ["0.0.0.0/0", "::/0", "128.0.0.0/1", "11.0.0.0/8", "2000::/3", "172.0.0.0/8"] {
+        let keys = format!("networks = ['{network}']\nsenders = ['a@b.test']");
+        let found = parse(&format!("[[smtp_client]]\npreset = 'device'\n{keys}")).unwrap_err();
+        assert!(found.contains("an open relay"), "{found}");
+        assert_eq!(found.lines().count(), 1, "{found}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mailrook_config::{GreylistScopeConfig, NetworkSetting};
+use mailrook_config::GreylistScopeConfig;
 
 use super::rig::{GOOD, ODD, Rig};
 use crate::ReputationSubject;
@@ -85,15 +85,15 @@ async fn a_domain_that_is_known_to_be_good_does_not_wait_any_more() {
 
 #[tokio::test]
 async fn a_site_may_greylist_all_or_nobody() {
-    let rig = Rig::new().await;
+    let mut rig = Rig::new().await;
     let all = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::All);
     assert!(all.send(GOOD, "a@good.test", MESSAGE).await.starts_with("451"));
     let never = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
     assert!(never.send(ODD, "a@nobody.test", MESSAGE).await.starts_with("250"));
-    let trusted = rig.front_with(|settings| {
-        settings.greylist = GreylistScopeConfig::All;
-        settings.trusted = vec![NetworkSetting("192.0.2.0/24".parse().unwrap())];
-    });
+    rig.clients = "[[smtp_client]]\npreset = 'gateway'\nnetworks = ['192.0.2.0/24']\n\
+                   hooks = false\ngateway = false\nsenders_authenticated = true"
+        .to_owned();
+    let trusted = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::All);
     assert!(trusted.send(GOOD, "a@good.test", MESSAGE).await.starts_with("250"));
     let mail = trusted.mail("INBOX").await;
     assert!(!mail[1].contains("X-Spam-Status"));

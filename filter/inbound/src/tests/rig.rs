@@ -167,10 +167,8 @@ impl Rig {
         };
         adjust(&mut settings);
         let hostname = Domain::parse("mx.example.test").unwrap();
-        let trusted = Vec::from_iter(settings.trusted.iter().map(|one| one.0.to_string()));
-        let clients = format!("[filter]\ntrusted = {trusted:?}\n{}", self.clients);
         let mut front_settings = FrontSettings::new(hostname.clone());
-        front_settings.clients = SmtpClientConfig::parse_all(&clients).unwrap();
+        front_settings.clients = SmtpClientConfig::parse_all(&self.clients).unwrap();
         let reports = DmarcResultCollector::new(Arc::clone(&shared));
         let services = SpamFilterDependencies {
             directory: Arc::new(self.twin.clone()),

@@ -24,9 +24,14 @@ user = "nobody"
 admin.listen = ["127.0.0.1:8080"]
 cluster = { listen = ["127.0.0.1:7424"], name = "main" }
 dns.servers = ["127.0.0.1:5353"]
-filter.trusted = ["127.0.0.1"]
 outgoing.send = false
 store = { shards = 2, disk_reserve = "0B" }
+[[smtp_client]]
+preset = "gateway"
+networks = ["127.0.0.1"]
+hooks = false
+gateway = false
+senders_authenticated = true
 [listen]
 smtp = ["127.0.0.1:2525"]
 submission = []

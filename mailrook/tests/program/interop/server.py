@@ -3,7 +3,6 @@
 import functools
 import imaplib
 import json
-import os
 import smtplib
 import subprocess
 
@@ -27,6 +26,14 @@ domain = "*"
 host = "{PROVIDER}"
 port = 25
 """
+LOOPBACK_CLIENT = """
+[[smtp_client]]
+preset = "gateway"
+networks = ["127.0.0.0/8"]
+hooks = false
+gateway = false
+senders_authenticated = true
+"""
 CREATE_CERTIFICATE = """
 openssl ecparam -name prime256v1 -genkey -noout >key.pem
 openssl req -x509 -key key.pem -subj /CN=mail -addext subjectAltName=DNS:mail.example.org >chain.pem
@@ -36,9 +43,8 @@ openssl req -x509 -key key.pem -subj /CN=mail -addext subjectAltName=DNS:mail.ex
 def start(recipe=""):
     internet.start()
     run("sh", "-ec", CREATE_CERTIFICATE)
-    write("/etc/mailrook/mailrook.toml", CONFIG + recipe)
-    env = os.environ | {"MAILROOK__FILTER__TRUSTED": "127.0.0.0/8"}
-    start_daemon("mailrook", "serve", address="/run/mailrook/admin.sock", env=env)
+    write("/etc/mailrook/mailrook.toml", CONFIG + recipe + LOOPBACK_CLIENT)
+    start_daemon("mailrook", "serve", address="/run/mailrook/admin.sock")
     wait_for("the server", is_ready)
     run("mailrook", "domain", "add", "example.org")
     publish_records("example.org")

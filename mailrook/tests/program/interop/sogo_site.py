@@ -84,7 +84,6 @@ def configure_node(address: str) -> None:
         user = "nobody"
         dns.dnssec = "off"
         filter.greylist = "never"
-        filter.trusted = ["127.0.0.0/8"]
         tls.certificate = [{{ chain = "/etc/ssl/sogo/chain.pem", key = "/etc/ssl/sogo/key.pem" }}]
         store = {{ shards = 1, disk_reserve = "0B" }}
         outgoing.route = [{{ domain = "*", host = "{PROVIDER}", port = 25 }}]
@@ -102,6 +101,12 @@ def configure_node(address: str) -> None:
         {manual.code("accounts/ldap-servers.md", 'preset = "openldap"')}
         timeout = "1m"
         {recipe}
+        [[smtp_client]]
+        preset = "gateway"
+        networks = ["127.0.0.0/8"]
+        hooks = false
+        gateway = false
+        senders_authenticated = true
     """
     write(f"/etc/mailrook/{address}.toml", config)
 

@@ -1,9 +1,9 @@
-//! Records, for `doctor`, the accounts that use `submission.authors = "any"` to write in the name of
+//! Records, for `doctor`, the accounts that use an entry for all logins to write in the name of
 //! another hosted domain, which does not sign for them.
 
 use std::time::Duration;
 
-use mailrook_config::AuthorPolicyConfig;
+use mailrook_config::SmtpClientConfig;
 use mailrook_shared_state::{Codec, Table, table_ids};
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::Timestamp;
@@ -36,7 +36,7 @@ pub(super) async fn record(
     outgoing: &OutgoingQueue,
     octets: &[u8],
 ) -> Result<(), StoreError> {
-    if context.shared.settings.submission.authors == AuthorPolicyConfig::Any
+    if context.shared.settings.clients.iter().any(SmtpClientConfig::allows_unsigned_authors)
         && let Some(user) = context.logged_in()
         && let Some(signers) = &outgoing.dependencies.signers
         && let Some(author) = policy::author::first_author(header(octets))

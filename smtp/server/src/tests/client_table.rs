@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_auth::{AccountBindings, BoundSetting};
-use mailrook_config::{AuthorPolicyConfig, SmtpClientConfig};
+use mailrook_config::SmtpClientConfig;
 use mailrook_directory::domain_controls::DomainSuspension;
 use mailrook_hooks::smtp_filter::{FilterSession, SmtpConnectionInfo, SmtpFilter};
 use mailrook_shared_state::policies;
@@ -99,7 +99,7 @@ async fn list_post_is_signed_for_the_list() {
 
 #[tokio::test]
 async fn login_is_signed_for_another_domain_only_by_right() {
-    let any = || SmtpClientConfig::parse_all("[submission]\nauthors = 'any'").unwrap();
+    let any = || entry("application", "logins = ['*']");
     let keys = "logins = ['user1@example.test']\nsigning_domains = ['other.test']";
     for to in [REMOTE, USER2] {
         for (clients, expected) in
@@ -119,10 +119,7 @@ async fn login_is_signed_for_another_domain_only_by_right() {
 #[tokio::test]
 async fn account_that_loses_a_signature_is_recorded() {
     let rig = Rig::open_with(
-        |settings| {
-            settings.submission.authors = AuthorPolicyConfig::Any;
-            settings.clients = entry("application", "logins = ['*']");
-        },
+        |settings| settings.clients = entry("application", "logins = ['*']"),
         |outgoing| outgoing.signers = Some(Arc::new(NamingSigner(String::new()))),
     )
     .await;
@@ -181,7 +178,7 @@ async fn refusal_names_the_missing_right() {
     for (clients, sender, author, right) in [
         (relay(SHOP, ""), VISITOR, SHOP, Right::Senders),
         (relay(SHOP, ""), SHOP, VISITOR, Right::Authors),
-        (relay(SHOP, "allow_remote = false"), SHOP, SHOP, Right::Relay),
+        (relay(SHOP, "relay = false"), SHOP, SHOP, Right::Relay),
         (network("gateway", ""), SHOP, SHOP, Right::Relay),
     ] {
         let rig = server(clients).await;
@@ -298,7 +295,7 @@ async fn foreign_author_is_not_queued_without_its_provenance() {
 
 #[tokio::test]
 async fn gateway_is_exempt_from_the_rates_of_one_client() {
-    let trusted = SmtpClientConfig::parse_all("[filter]\ntrusted = ['192.0.2.0/28']").unwrap();
+    let trusted = network("gateway", "gateway = false\nsenders_authenticated = true");
     for (clients, code) in [(network("gateway", ""), '2'), (trusted, '4')] {
         let rig = Rig::with(|settings| {
             settings.clients = clients;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mailrook_smtp_proto::SmtpServiceKind;
+use mailrook_store_api::{Mailstore as _, budget::MemoryUse};
 
 use super::rig::Rig;
 
@@ -121,11 +122,8 @@ async fn a_message_in_chunks_that_drips_is_left_too() {
 
 #[tokio::test]
 async fn memory_for_messages_is_bounded() {
-    let rig = Rig::with(|settings| {
-        settings.smtp.memory_max.0 = 100_000;
-        settings.timeouts.memory = Duration::from_millis(100);
-    })
-    .await;
+    let rig = Rig::with(|settings| settings.timeouts.memory = Duration::from_millis(100)).await;
+    rig.twin.memory_pool().set_cap(MemoryUse::Smtp, 100_000);
     let mut first = rig.connect(SmtpServiceKind::Mx);
     first.hello().await;
     let begin = "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<user1@example.test>\nS: 250\nC: DATA\nS: 354";
@@ -147,11 +145,11 @@ async fn memory_for_messages_is_bounded() {
 async fn memory_is_bounded_across_a_change_of_settings() {
     let mut settings = None;
     let mut rig = Rig::with(|first| {
-        first.smtp.memory_max.0 = 100_000;
         first.timeouts.memory = Duration::from_millis(100);
         settings = Some(first.clone());
     })
     .await;
+    rig.twin.memory_pool().set_cap(MemoryUse::Smtp, 100_000);
     let begin = "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<user1@example.test>\nS: 250\nC: DATA\nS: 354";
     let mut first = rig.connect(SmtpServiceKind::Mx);
     first.hello().await;
@@ -159,7 +157,6 @@ async fn memory_is_bounded_across_a_change_of_settings() {
     first.send(&b"x\r\n".repeat(20_000)).await;
 
     let mut settings = settings.unwrap();
-    settings.smtp.memory_max.0 = 1_000_000_000;
     settings.smtp.message_size_max.0 = 500_000;
     rig.front = rig.front.with_settings(settings);
     let mut second = rig.connect(SmtpServiceKind::Mx);

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_store_api::shard::QueuedMessageOrigin;
-use mailrook_types::message_memory::smtp_memory_min;
+use mailrook_store_api::{Mailstore as _, budget::MemoryUse, shard::QueuedMessageOrigin};
 
 use super::{
     rig::{Client, Rig, identified},
@@ -353,14 +352,9 @@ async fn a_thousand_recipients_at_three_hundred_places() {
 #[tokio::test]
 async fn a_large_message_needs_no_more_memory_than_its_own() {
     let size = 3_000_000;
-    let rig = Rig::open_with(
-        move |settings| {
-            settings.smtp.message_size_max.0 = size;
-            settings.smtp.memory_max.0 = smtp_memory_min(size);
-        },
-        |_| {},
-    )
-    .await;
+    let rig = Rig::open_with(move |settings| settings.smtp.message_size_max.0 = size, |_| {}).await;
+    // A message reserves at most this much while it arrives.
+    rig.twin.memory_pool().set_cap(MemoryUse::Smtp, size + (1 << 20) + 4096);
     let mut client = user(&rig).await;
     let line = format!("{}\r\n", "x".repeat(998));
     for _ in 0..2 {

@@ -30,7 +30,8 @@ async fn users_write_in_their_own_name() {
 
     let lenient = Rig::open_with(
         |settings| {
-            settings.clients = SmtpClientConfig::parse_all("[submission]\nauthors = 'any'").unwrap()
+            let table = "[[smtp_client]]\npreset = 'application'\nlogins = ['*']";
+            settings.clients = SmtpClientConfig::parse_all(table).unwrap();
         },
         |_| {},
     )

@@ -12,14 +12,17 @@ use mailrook_types::{Address, AddressPattern, Domain, RewriteTarget};
 
 use super::rig::{CLIENT, Rig};
 
-/// Client table with one `[[relay]]` for the test client's network.
+/// Client table with one device entry for the test client's network.
 pub(super) fn relay(sender: &str, more: &str) -> Vec<SmtpClientConfig> {
-    let table = format!("[[relay]]\nnetworks = ['192.0.2.0/28']\nsenders = ['{sender}']\n{more}");
+    let table = format!(
+        "[[smtp_client]]\npreset = 'device'\nname = 'relay 192.0.2.0/28'\n\
+         networks = ['192.0.2.0/28']\nsenders = ['{sender}']\n{more}"
+    );
     SmtpClientConfig::parse_all(&table).unwrap()
 }
 
 async fn rig(elsewhere: bool) -> Rig {
-    let keys = format!("messages_per_hour = 2\nallow_remote = {elsewhere}");
+    let keys = format!("messages_per_hour = 2\nrelay = {elsewhere}");
     Rig::open_with(
         |settings| {
             // As where /etc/mailname holds the mail domain.

@@ -80,7 +80,7 @@ fn mailrook(round: u64) -> io::Result<Figure> {
         nodes: 1,
         accounts: SESSIONS,
         settings: format!(
-            "[submission]\nauthors = \"any\"\nmessages_per_hour = 0\nrecipients_per_hour = 0\n\n\
+            "[[smtp_client]]\npreset = \"application\"\nlogins = [\"*\"]\n\n\
              [[outgoing.route]]\ndomain = \"*\"\nhost = \"{}\"\nport = {}\ntls = \"never\"\n",
             remote.ip(),
             remote.port()
@@ -88,6 +88,8 @@ fn mailrook(round: u64) -> io::Result<Figure> {
         ..ClusterOptions::default()
     })?;
     let node = cluster.member(0);
+    let limits = ["sending", "limits", "--site", "--messages=1000000", "--recipients=1000000"];
+    node.ask(&limits, "")?;
     let keys = node.ask(&["domain", "dkim", "list", DOMAIN], "")?;
     for key in keys.as_array().into_iter().flatten() {
         let selector = key["selector"].as_str().unwrap_or_default();

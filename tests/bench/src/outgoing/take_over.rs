@@ -26,10 +26,12 @@ pub(super) fn measure(times: usize, progress: &mut dyn Write) -> io::Result<Stri
         accounts: 1,
         fronts: Some(2),
         settings: format!(
-            "[dns]\nservers = [\"{dns}\"]\ndnssec = \"off\"\n\n[submission]\nauthors = \"any\"\nmessages_per_hour = 0\nrecipients_per_hour = 0\n"
+            "[dns]\nservers = [\"{dns}\"]\ndnssec = \"off\"\n\n[[smtp_client]]\npreset = \"application\"\nlogins = [\"*\"]\n"
         ),
         ..ClusterOptions::default()
     })?;
+    let limits = ["sending", "limits", "--site", "--messages=1000000", "--recipients=1000000"];
+    cluster.member(0).ask(&limits, "")?;
     let mut outside = Outside::new(&cluster.network, &cluster.folder().join("outside"))?;
     let (mut first_ms, mut last_ms) = (Vec::new(), Vec::new());
     for time in 0..times {

@@ -52,13 +52,13 @@ const STORE_SETTINGS: &str =
 /// The filter scores all mail, but neither delays it nor files it into Junk.
 const SETTINGS: &str = r#"
 [filter]
-trusted = []
 greylist = "never"
 greeting_pause = "0s"
 dmarc = "score"
 spam_threshold = 100.0
-[submission]
-authors = "any"
+[[smtp_client]]
+preset = "application"
+logins = ["*"]
 [outgoing]
 retry = ["10s"]
 "#;

@@ -35,9 +35,10 @@ fn size_limit_blocklist_and_ldap_filter_change_on_all_nodes() {
     let dns = Dns::start("127.0.0.1:0".parse().unwrap()).unwrap();
     dns.add(&format!("remote.test A 192.0.2.1\nremote.test.{KEY}.dbl.test A 127.0.0.2")).unwrap();
     let own = format!("[dns]\nservers = ['{}']\ndnssec = 'off'\n", dns.address().unwrap());
-    let mut site = Site::start(3, &(own + "[smtp]\nrecipients_max = 500\n"));
+    let mut site =
+        Site::start(3, &(own + "# No smtp_client entry.\n[smtp]\nrecipients_max = 500\n"));
     let file = site.node.data().join("fragment.toml");
-    let filter = "[filter]\ntrusted = []\ngreylist = 'never'\ngreeting_pause = '0s'\n\
+    let filter = "[filter]\ngreylist = 'never'\ngreeting_pause = '0s'\n\
                   reject_threshold = 40.0\n";
     fs::write(&file, settings(&slapd, "openldap") + filter).unwrap();
     config(&site, 0, &format!("set --file {}", file.display()), 0);

@@ -70,12 +70,12 @@ fn throttled_newsletter_arrives_with_few_extra_transmissions() {
 
 fn start() -> World {
     let settings = format!(
-        "[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n[outgoing]\nretry = [\"5s\"]\n\
-         [submission]\nmessages_per_hour = 10000\n",
+        "[dns]\nservers = [\"{}\"]\ndnssec = \"off\"\n[outgoing]\nretry = [\"5s\"]\n",
         Network::DNS
     );
     let options = ClusterOptions { accounts: 1, settings, ..ClusterOptions::default() };
     let cluster = Cluster::start(options).unwrap();
+    cluster.member(0).ask(&["sending", "limits", "--site", "--messages=10000"], "").unwrap();
     let outside = Outside::new(&cluster.network, &cluster.folder().join("outside")).unwrap();
     World { outside, cluster }
 }

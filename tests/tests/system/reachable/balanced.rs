@@ -31,8 +31,12 @@ const SETTINGS: &str = "\
 [connections]
 proxies = [\"10.86.0.200\"]
 per_user_max = 12
-[filter]
-trusted = [\"10.86.0.0/24\"]
+[[smtp_client]]
+preset = \"gateway\"
+networks = [\"10.86.0.0/24\"]
+hooks = false
+gateway = false
+senders_authenticated = true
 ";
 /// The manual's page with the configurations.
 const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/cluster/balancers.md");

@@ -1,7 +1,7 @@
 /** Fills a throwaway node with accounts, aliases and queued mail. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { appendFile, readFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { type IncomingMessage, request } from "node:http";
 import { connect } from "node:net";
 import { dirname, join } from "node:path";
@@ -20,13 +20,10 @@ const SENDERS = 97;
 /** Enough for many commands to share each write of the log. */
 const CONNECTIONS = 64;
 
-const RELAY = `
-[[relay]]
-networks = ["127.0.0.1/32"]
-senders = ["@${DOMAIN}"]
-messages_per_hour = 0
-recipients_per_hour = 0
-`;
+// The server inherits this. It lets the benchmark queue mail without a login.
+process.env.MAILROOK__SMTP_CLIENT =
+  `[{ preset = "device", networks = ["127.0.0.1"], senders = ["@${DOMAIN}"], spam_filter = false, ` +
+  "messages_per_hour = 0, recipients_per_hour = 0 }]";
 
 export const accountAddress = (number: number) => `user${number}@${DOMAIN}`;
 
@@ -45,8 +42,6 @@ export class Site {
     const site = new Site(node);
     await site.call("domain-add", { domain: DOMAIN, without_keys: true });
     await site.call("rule/add", { rule: { conditions: { sender: accountAddress(0), origin: "any" }, action: "hold" } });
-    await appendFile(node.config, RELAY);
-    await site.call("reload", {});
     return site;
   }
 

@@ -10,6 +10,7 @@ import type { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { launchChromium } from "../server/chromium.ts";
+import { serverEnvironment } from "../server/cluster.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
@@ -65,7 +66,10 @@ async function startRoundcube({ ca, nodes: [{ ports }] }: Ready): Promise<string
 }
 
 test("a filter made in Roundcube is stored and files the next message", { skip }, async (t) => {
-  const server = spawn(`${program}`, ["dev", "--json", "--accounts", "1"], { stdio: ["ignore", "pipe", "ignore"] });
+  const server = spawn(`${program}`, ["dev", "--json", "--accounts", "1"], {
+    env: serverEnvironment(),
+    stdio: ["ignore", "pipe", "ignore"],
+  });
   const ready: Ready = JSON.parse(await lineOf(server, server.stdout, /^\{.*/));
   const [{ user, password }] = ready.accounts;
   const address = await startRoundcube(ready);

@@ -12,6 +12,14 @@ import type { Arguments, Invocation } from "../../src/jmap/connection.ts";
 import { isTransient, untilAnswered } from "../../src/jmap/http.ts";
 import type { Email, Mailbox, MailboxRole, Session, SetResponse, Upload } from "../../src/jmap/types.ts";
 
+/** Environment of a server whose filter lets the tests' mail pass, unless this process sets a client table. */
+export const serverEnvironment = () => ({
+  MAILROOK__SMTP_CLIENT:
+    "[{ preset = 'gateway', networks = ['127.0.0.0/8', '::1'], hooks = false, gateway = false, " +
+    "senders_authenticated = true }]",
+  ...process.env,
+});
+
 export interface Account {
   user: string;
   password: string;
@@ -86,7 +94,7 @@ export class Cluster {
 
   static async start(program: string, size: ClusterSize, accounts: number): Promise<Cluster> {
     const args = ["dev", "--json", "--nodes", size.backs, "--fronts", size.fronts, "--accounts", accounts].map(String);
-    const starter = spawn(program, args, { stdio: ["ignore", "pipe", "ignore"] });
+    const starter = spawn(program, args, { env: serverEnvironment(), stdio: ["ignore", "pipe", "ignore"] });
     const [line] = await Promise.race([
       once(createInterface(starter.stdout), "line"),
       once(starter, "exit").then(([code]) => Promise.reject(new Error(`the server has ended with ${code}`))),
@@ -222,7 +230,7 @@ export class Cluster {
         // The starter reserves the ports of a node that is down, unless it was that node itself.
         if (running && this.starter.signalCode) await replaceTakenPorts(node);
         this.restarted.delete(node.pid);
-        const started = spawn(this.program, args, { stdio: ["pipe", "ignore", "ignore"] });
+        const started = spawn(this.program, args, { env: serverEnvironment(), stdio: ["pipe", "ignore", "ignore"] });
         node.pid = started.pid ?? 0;
         this.restarted.set(node.pid, started);
       }

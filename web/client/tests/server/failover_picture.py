@@ -24,6 +24,10 @@ from email.utils import formatdate
 from pathlib import Path
 from typing import Any
 
+LOOPBACK_CLIENT = (
+    "[{ preset = 'gateway', networks = ['127.0.0.1'], hooks = false, gateway = false, "
+    "senders_authenticated = true }]"
+)
 HOST = "127.0.0.1"
 # Two for each shard of a new cluster. Each user has an SMTP and an IMAP connection.
 USERS = 16
@@ -162,8 +166,9 @@ def record(program: str, ready: dict[str, Any]) -> Run:
 def run_cluster(program: str) -> Run:
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as log:
         options = ["--nodes=3", f"--accounts={USERS}", "--plaintext", "--json", f"--data={folder}"]
+        env = os.environ | {"MAILROOK__SMTP_CLIENT": LOOPBACK_CLIENT}
         with subprocess.Popen(
-            [program, "dev", *options], stdout=subprocess.PIPE, stderr=log
+            [program, "dev", *options], env=env, stdout=subprocess.PIPE, stderr=log
         ) as cluster:
             try:
                 if cluster.stdout and (ready := cluster.stdout.readline()):

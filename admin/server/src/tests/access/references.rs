@@ -56,7 +56,6 @@ const ROWS: &[(Reference, Reach)] = &[
     (Reference::Setting("login.masters", "[login]\nmasters = [BOB]"), Reach::Account),
     (Reference::Setting("login.smtp_masters", "[login]\nmasters = [BOB]\nsmtp_masters = [BOB]"), Reach::Account),
     (Reference::Setting("outgoing.route.sender", "[[outgoing.route]]\nsender = BOB\nhost = 'h.test'"), Reach::FormerAddress),
-    (Reference::Setting("relay.senders", "[[relay]]\nnetworks = ['192.0.2.1']\nsenders = [BOB]"), Reach::Address),
     (Reference::Setting("reports.from", "[reports]\nfrom = BOB"), Reach::Address),
     (Reference::Setting("rewrite.from", "[[rewrite]]\nfrom = BOB\nto = '@b.test'"), Reach::Address),
     (Reference::Setting("rewrite.to", "[[rewrite]]\nfrom = '@c.test'\nto = BOB"), Reach::Address),

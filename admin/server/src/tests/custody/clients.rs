@@ -51,16 +51,21 @@ hooks = false
 preset = 'application'
 local_users = ['www-data']
 
-[[relay]]
+[[smtp_client]]
+preset = 'device'
 networks = ['198.51.100.8/32']
 senders = ['app@legacy.test']
-allow_remote = true
 
-[filter]
-trusted = ['198.51.100.9/32']
+[[smtp_client]]
+preset = 'gateway'
+networks = ['198.51.100.9/32']
+hooks = false
+gateway = false
+senders_authenticated = true
 
-[submission]
-authors = 'any'
+[[smtp_client]]
+preset = 'application'
+logins = ['*']
 ";
 
 /// Client without a login. Its discriminant is the last byte of its IP address, if it has one.
@@ -117,8 +122,8 @@ impl Client {
             Client::Application => "application",
             Client::Device => "device",
             Client::InternalDevice => "device without relaying and hooks",
-            Client::Relay => "[[relay]]",
-            Client::Trusted => "filter.trusted",
+            Client::Relay => "device with the preset's defaults",
+            Client::Trusted => "unfiltered client",
             Client::Stranger => "client without an entry",
             Client::Sendmail => "sendmail",
             Client::SendmailApplication => "sendmail with an entry",

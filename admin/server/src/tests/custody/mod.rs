@@ -98,7 +98,7 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "crash",
     "null sender",
     "unverified sender",
-    "submission.authors",
+    "login with another author",
     "relayed for a client",
     "relaying denied",
     "signed for the author",

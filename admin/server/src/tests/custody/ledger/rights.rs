@@ -33,7 +33,7 @@ impl Case<'_> {
         let is_relayed = self.has_remote(acknowledged);
         let has_other_author = is_relayed && self.message.sender.author() == OTHER_SENDER;
         let Some(mail) = self.client_mail() else {
-            note(has_other_author, "submission.authors");
+            note(has_other_author, "login with another author");
             return;
         };
         note(!acknowledged.is_empty(), mail.client.name());
