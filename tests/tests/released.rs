@@ -26,19 +26,30 @@ struct Release {
     /// Clock of the test: minutes after the data was written, so that its queued message has not
     /// expired.
     written_at: i64,
-    feature_level: u32,
 }
 
-const FA0D0E2: Release = Release { commit: "fa0d0e2", feature_level: 8, written_at: 1_798_075_800 };
+const FA0D0E2: Release = Release { commit: "fa0d0e2", written_at: 1_798_075_800 };
 
-const F856F89: Release =
-    Release { commit: "f856f89", feature_level: 12, written_at: 1_798_262_400 };
+const F856F89: Release = Release { commit: "f856f89", written_at: 1_798_262_400 };
 
-const V0_2_0: Release = Release { commit: "3f5eb1d", feature_level: 13, written_at: 1_798_608_600 };
+const V0_2_0: Release = Release { commit: "3f5eb1d", written_at: 1_798_608_600 };
 
-const V0_3_0: Release = Release { commit: "c1f5e51", feature_level: 14, written_at: 1_798_761_900 };
+const V0_3_0: Release = Release { commit: "c1f5e51", written_at: 1_798_761_900 };
 
-const V0_4_0: Release = Release { commit: "a346120", feature_level: 15, written_at: 1_798_959_000 };
+const V0_4_0: Release = Release { commit: "a346120", written_at: 1_798_959_000 };
+
+const V0_5_0: Release = Release { commit: "e477b06", written_at: 1_799_216_400 };
+
+/// Feature level to which every older site raises itself before it serves.
+const LEVEL_FLOOR: u32 = 16;
+
+/// Commands in the answers that have since been renamed, each with its present spelling.
+const RENAMED: [(&str, &str); 4] = [
+    ("quota default", "quota show"),
+    ("sending limits site", "sending limits --site"),
+    ("sieve get user", "sieve get --account user"),
+    ("sieve list user", "sieve list --account user"),
+];
 
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
@@ -57,6 +68,15 @@ impl Release {
             }
             for recipient in job["recipients"].as_array_mut().unwrap() {
                 recipient.as_object_mut().unwrap().remove("last");
+            }
+        }
+        for (arguments, output) in &mut answers.listings {
+            let rename = |line: String, (old, new): (&str, &str)| line.replace(old, new);
+            let line = RENAMED.into_iter().fold(arguments.join(" "), rename);
+            *arguments = line.split(' ').map(str::to_owned).collect();
+            if line == "bayes stats" {
+                // Duplicates of `ham` and `spam`.
+                output.as_object_mut().unwrap().retain(|name, _| name != "good" && name != "junk");
             }
         }
         let folders = answers.imap.values_mut().flat_map(|user| user.folders.values_mut());
@@ -302,7 +322,6 @@ fn rewind_time_repairs_future_timestamps_in_data_of_release_f856f89() {
         String::from_utf8_lossy(&status).contains("newest entry of the Raft log")
     };
     wait_until(Duration::from_secs(60), "the report", is_ahead).unwrap();
-    server.json(&["cluster", "upgrade"]);
     server.json(&["cluster", "rewind-time"]);
     wait_until(Duration::from_secs(60), "the rewind", || !is_ahead()).unwrap();
     let mut answers = F856F89.answers();
@@ -361,11 +380,24 @@ fn backup_of_release_0_4_0_restores_intact() {
     server.stop();
 }
 
-/// Checks the data at the release's feature level, which it keeps until told otherwise, and then at
-/// the highest.
+#[test]
+fn data_directory_of_release_0_5_0_opens_intact() {
+    let server = Server::start(&V0_5_0, Source::DataDirectory);
+    assert_whole_across_upgrade(&server, &V0_5_0);
+    server.stop();
+}
+
+#[test]
+fn backup_of_release_0_5_0_restores_intact() {
+    let server = Server::start(&V0_5_0, Source::Backup);
+    assert_whole_across_upgrade(&server, &V0_5_0);
+    server.stop();
+}
+
+/// Checks the data at the floor, where the site stays until told otherwise, and then at the highest
+/// level.
 fn assert_whole_across_upgrade(server: &Server, release: &Release) {
-    let level = &server.json(&["status"])["upgrade"]["feature_level"];
-    assert_eq!(level, release.feature_level);
+    assert_eq!(server.json(&["status"])["upgrade"]["feature_level"], LEVEL_FLOOR);
     assert_whole(server, &release.answers());
     server.json(&["cluster", "upgrade"]);
     assert_whole(server, &release.answers());

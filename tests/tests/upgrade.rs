@@ -22,13 +22,19 @@ use serde_json::{Value, json};
 const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
 
 /// Highest feature level of the program under test.
-const LEVEL_HIGHEST: u64 = 16;
+const LEVEL_HIGHEST: u64 = 17;
+
+/// Highest feature level of the previous release, to which every older site raises itself.
+const LEVEL_FLOOR: u64 = 16;
 
 /// Commit of the latest release, to which a site can go back.
-const PREVIOUS: &str = "a346120";
+const PREVIOUS: &str = "e477b06";
 
 /// Commit of the release before that, beside which this program does not run.
-const OUTDATED: &str = "c1f5e51";
+const OUTDATED: &str = "a346120";
+
+/// Commit of release 0.3.0, two levels below the floor.
+const V0_3_0: &str = "c1f5e51";
 
 fn released_program(commit: &str) -> PathBuf {
     let program = std::env::var_os(PROGRAMS).map(|all| PathBuf::from(all).join(commit));
@@ -80,6 +86,7 @@ fn stopped_cluster_of_an_outdated_release_is_upgraded_directly() {
     let mut site = start_release(OUTDATED, 3);
     let mut bodies = deliver(&site, "before").to_vec();
     site.restart_as(&mailrook_bin().unwrap()).unwrap();
+    assert_eq!(upgrade_status(&site)["feature_level"], LEVEL_FLOOR);
     assert_inbox(&site, &bodies);
     bodies.extend(deliver(&site, "after"));
     let is_possible = || upgrade_status(&site)["feature_level_possible"] == LEVEL_HIGHEST;
@@ -91,10 +98,110 @@ fn stopped_cluster_of_an_outdated_release_is_upgraded_directly() {
 
 #[test]
 #[ignore = "needs --long"]
+fn stopped_cluster_of_an_outdated_release_defers_mail_until_its_lost_node_is_replaced() {
+    let mut cluster = start_cluster(V0_3_0, 3, 1);
+    send(&cluster, 0, "before").unwrap();
+    cluster.destroy_node(2).unwrap();
+    for number in [0, 1] {
+        cluster.stop(number).unwrap();
+    }
+    for number in [0, 1] {
+        cluster.restart_as(number, &mailrook_bin().unwrap()).unwrap();
+    }
+    let lost = cluster.member(2).name();
+    let advice = format!("run `mailrook node replace {lost}`");
+    for number in [0, 1] {
+        wait_for_status(&cluster, number, &advice);
+        let deferral = send(&cluster, number, "meanwhile").unwrap_err().to_string();
+        assert!(deferral.contains("server said 421"), "{deferral}");
+    }
+    let refusal = cluster.member(0).ask(&["domain", "add", "early.test"], "").unwrap_err();
+    assert!(refusal.to_string().contains("until the feature level rises"), "{refusal}");
+
+    cluster.member(0).ask(&["node", "replace", &lost], "").unwrap();
+    for number in [0, 1] {
+        cluster.wait_until_ready(number).unwrap();
+    }
+    assert_eq!(feature_level(&cluster), LEVEL_FLOOR);
+    send(&cluster, 1, "meanwhile").unwrap();
+    for number in [0, 1] {
+        assert_eq!(subjects(&cluster, number), ["before", "meanwhile"]);
+    }
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn kept_mail_and_safe_settings_survive_the_way_back() {
+    let (previous, this) = (released_program(PREVIOUS), mailrook_bin().unwrap());
+    let mut cluster = start_cluster(PREVIOUS, 1, 1);
+    let delete = |cluster: &Cluster, subject: &str| {
+        let mut imap = cluster.imap(0, 0).unwrap();
+        imap.append("INBOX", "", format!("Subject: {subject}\r\n\r\ntext\r\n").as_bytes()).unwrap();
+        for command in ["SELECT INBOX", "STORE 1:* +FLAGS (\\Deleted)", "EXPUNGE"] {
+            imap.ok(command).unwrap();
+        }
+    };
+    delete(&cluster, "previous");
+    cluster.upgrade_node(0, &this).unwrap();
+    delete(&cluster, "this");
+    // A change makes this release write the stored settings.
+    cluster.member(0).ask(&["config", "set", "filter.spam_threshold", "6"], "").unwrap();
+
+    cluster.upgrade_node(0, &previous).unwrap();
+    let ask = |arguments: &[&str]| cluster.member(0).ask(arguments, "").unwrap();
+    let config = ask(&["config", "show"]);
+    assert_eq!(config["filter"]["spam_threshold"], 6.0);
+    assert_eq!(config["filter"]["trusted"], json!([]));
+    assert_eq!(config["imap"]["search_visible_text"], true);
+    assert_eq!(ask(&["restore", "deleted", &cluster.accounts()[0].user])["keep_days"], 14);
+    assert_eq!(subjects(&cluster, 0), ["previous", "this"]);
+}
+
+fn start_cluster(commit: &str, nodes: usize, accounts: usize) -> Cluster {
+    let program = Some(released_program(commit));
+    Cluster::start(ClusterOptions { nodes, accounts, program, ..ClusterOptions::default() })
+        .unwrap()
+}
+
+/// Waits until a node's `status` contains `text`, wherever its lines are broken.
+fn wait_for_status(cluster: &Cluster, number: usize, text: &str) {
+    let mut status = String::new();
+    let waited = wait_until(Duration::from_secs(90), text, || {
+        let printed = cluster.member(number).output(&["status"], "").unwrap().stdout;
+        status = Vec::from_iter(String::from_utf8_lossy(&printed).split_whitespace()).join(" ");
+        status.contains(text)
+    });
+    waited.unwrap_or_else(|error| panic!("{error}: {status}"));
+}
+
+/// Delivers a message to the first account through a node.
+fn send(cluster: &Cluster, number: usize, subject: &str) -> std::io::Result<()> {
+    let (port, user) = (cluster.ports().lmtp, cluster.accounts()[0].user.as_str());
+    let message = dot_stuffed(format!("Subject: {subject}\r\n\r\ntext\r\n").as_bytes());
+    let deliver = || Smtp::connect_lmtp(port)?.lmtp_stuffed("a@example.net", &[user], &message);
+    let mut replies = cluster.member(number).space().within(deliver)??;
+    replies.remove(0).expect(250).map(drop)
+}
+
+/// Returns the sorted subjects in the first account's INBOX.
+fn subjects(cluster: &Cluster, number: usize) -> Vec<String> {
+    let mut imap = cluster.imap(number, 0).unwrap();
+    imap.ok("EXAMINE INBOX").unwrap();
+    let mut subjects = Vec::new();
+    for message in imap.uid_fetch("1:*", "BODY.PEEK[]").unwrap() {
+        let text = String::from_utf8_lossy(message.get("BODY[]").unwrap().bytes());
+        subjects.extend(
+            text.lines().find_map(|line| line.strip_prefix("Subject: ")).map(str::to_owned),
+        );
+    }
+    subjects.sort();
+    subjects
+}
+
+#[test]
+#[ignore = "needs --long"]
 fn node_beside_an_outdated_release_refuses_to_run_and_its_advice_works() {
-    let program = Some(released_program(OUTDATED));
-    let options = ClusterOptions { accounts: 1, program, ..ClusterOptions::default() };
-    let mut cluster = Cluster::start(options).unwrap();
+    let mut cluster = start_cluster(OUTDATED, 3, 1);
     let this = mailrook_bin().unwrap();
     cluster.restart_as(0, &this).unwrap();
     let has_refused =
@@ -112,41 +219,30 @@ fn node_beside_an_outdated_release_refuses_to_run_and_its_advice_works() {
     let has_exited = || cluster.member(0).log_tail(2).contains("which runs on");
     wait_until(Duration::from_secs(60), "the refusal of three releases", has_exited).unwrap();
 
-    // Once it is the only node of another release, it is refused, and the others serve.
+    // Once it is the only node of another release, it is refused, and the others wait for it.
     for number in [1, 0] {
         cluster.restart_as(number, &this).unwrap();
     }
-    for number in [0, 1] {
-        cluster.wait_until_ready(number).unwrap();
-    }
-    let is_reported = || {
-        let status = cluster.member(0).output(&["status"], "").unwrap().stdout;
-        String::from_utf8_lossy(&status).contains("is refused: its release is too old")
-    };
-    wait_until(Duration::from_secs(60), "the report", is_reported).unwrap();
-    cluster.member(0).ask(&["domain", "add", "after.test"], "").unwrap();
+    wait_for_status(&cluster, 0, "is refused: its release is too old");
+    wait_for_status(&cluster, 0, &format!("start {} with Mailrook", cluster.member(2).name()));
     cluster.upgrade_node(2, &this).unwrap();
+    cluster.member(0).ask(&["domain", "add", "after.test"], "").unwrap();
     cluster.verify().unwrap();
 }
 
 #[test]
 #[ignore = "needs --long"]
-fn recover_refuses_beside_the_previous_release() {
-    let program = Some(released_program(PREVIOUS));
-    let options = ClusterOptions { accounts: 1, program, ..ClusterOptions::default() };
-    let mut cluster = Cluster::start(options).unwrap();
+fn recover_works_beside_the_previous_release() {
+    let mut cluster = start_cluster(PREVIOUS, 3, 1);
+    send(&cluster, 0, "before").unwrap();
     cluster.upgrade_node(0, &mailrook_bin().unwrap()).unwrap();
-    cluster.kill9(2).unwrap();
-    // A node of that release is neither a survivor nor silent.
-    for lost in [&[2][..], &[1, 2]] {
-        let names = Vec::from_iter(lost.iter().map(|number| cluster.member(*number).name()));
-        let recover = ["recover", "--yes", "--lost", &names.join(",")];
-        let refusal = cluster.member(0).ask(&recover, "").unwrap_err().to_string();
-        assert!(refusal.contains("it runs an older release"), "{refusal}");
+    cluster.destroy_node(2).unwrap();
+    let lost = cluster.member(2).name();
+    cluster.member(0).ask(&["recover", "--yes", "--lost", &lost], "").unwrap();
+    for number in [0, 1] {
+        cluster.wait_until_ready(number).unwrap();
+        assert_eq!(subjects(&cluster, number), ["before"]);
     }
-    cluster.start_node(2).unwrap();
-    cluster.wait_until_whole().unwrap();
-    cluster.verify().unwrap();
 }
 
 #[test]
@@ -154,7 +250,7 @@ fn single_server_keeps_its_level_and_delay_until_cluster_upgrade() {
     const LEVEL_MAX: &str = "MAILROOK_FEATURE_LEVEL_MAX";
     let mut site = Node::start_with(NodeOptions {
         accounts: 1,
-        environment: [(LEVEL_MAX.to_owned(), "13".to_owned())].into(),
+        environment: [(LEVEL_MAX.to_owned(), LEVEL_FLOOR.to_string())].into(),
         ..NodeOptions::default()
     })
     .unwrap();
@@ -162,20 +258,17 @@ fn single_server_keeps_its_level_and_delay_until_cluster_upgrade() {
     run(&site, &["cluster", "set", "--upgrade-after", "7d"]);
     let is_counting = |site: &Node| {
         run(site, &["status"])
-            .contains("level: 13; a downgrade to 0.4.0 is possible for another 6d23h")
+            .contains("level: 16; a downgrade to 0.5.0 is possible for another 6d23h")
     };
     wait_until(Duration::from_secs(60), "the delay", || is_counting(&site)).unwrap();
-    let new_feature = ["namespace", "set", "--site", "--separator", "."];
-    let refusal = String::from_utf8(site.command(&new_feature).unwrap().stderr).unwrap();
-    assert!(refusal.contains("mailrook cluster upgrade"), "{refusal}");
 
     let remaining_ms = |site: &Node| upgrade_status(site)["remaining_ms"].as_u64().unwrap();
     let before = remaining_ms(&site);
-    site.restart_with_environment("", &[(0, LEVEL_MAX, "13")]).unwrap();
+    site.restart_with_environment("", &[(0, LEVEL_MAX, &LEVEL_FLOOR.to_string())]).unwrap();
     site.restart_with("").unwrap();
     assert!(remaining_ms(&site) < before);
     run(&site, &["cluster", "upgrade"]);
-    run(&site, &new_feature);
+    assert_eq!(upgrade_status(&site)["feature_level"], LEVEL_HIGHEST);
     assert_eq!(upgrade_status(&site)["remaining_ms"], Value::Null);
 }
 
@@ -286,17 +379,27 @@ fn upgrade_and_go_back(nodes: u16) {
 #[test]
 #[ignore = "needs --long"]
 fn cluster_of_the_previous_release_is_upgraded_and_downgraded_under_load() {
+    let cluster = start_cluster(PREVIOUS, 3, Clients::accounts_needed());
+    assert_eq!(feature_level(&cluster), LEVEL_FLOOR);
+    upgrade_and_downgrade_under_load(cluster);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn cluster_of_the_previous_release_below_the_floor_is_raised_by_the_first_upgraded_node() {
+    let mut cluster = start_cluster(OUTDATED, 3, Clients::accounts_needed());
+    for number in cluster.numbers() {
+        cluster.upgrade_node(number, &released_program(PREVIOUS)).unwrap();
+    }
+    assert_eq!(feature_level(&cluster), LEVEL_FLOOR - 1);
+    upgrade_and_downgrade_under_load(cluster);
+}
+
+fn upgrade_and_downgrade_under_load(mut cluster: Cluster) {
     let released = released_program(PREVIOUS);
-    let mut cluster = Cluster::start(ClusterOptions {
-        accounts: Clients::accounts_needed(),
-        program: Some(released.clone()),
-        ..ClusterOptions::default()
-    })
-    .unwrap();
     let (this, spaces) = (mailrook_bin().unwrap(), cluster.spaces());
     let mut clients = Clients::new(cluster.accounts(), 1, &spaces).unwrap();
     clients.pace();
-    let before = feature_level(&cluster);
     let mut under_load = |cluster: &mut Cluster, change: &mut dyn FnMut(&mut Cluster)| {
         let (stop, begun) = (AtomicBool::new(false), clients.begun());
         let found = thread::scope(|scope| {
@@ -315,7 +418,7 @@ fn cluster_of_the_previous_release_is_upgraded_and_downgraded_under_load() {
             under_load(&mut cluster, &mut |cluster| {
                 cluster.upgrade_node(number, program).unwrap();
             });
-            assert_eq!(feature_level(&cluster), before, "raised too early");
+            assert_eq!(feature_level(&cluster), LEVEL_FLOOR);
         }
     }
     under_load(&mut cluster, &mut |cluster| {

@@ -1,10 +1,16 @@
 //! Rare operations: lost nodes are replaced, certificates rotated, versions raised, lost shards
 //! recovered.
 
-use std::{fs, ops::Range, path::Path};
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    net::TcpStream,
+    ops::Range,
+    path::Path,
+};
 
 use mailrook_test_wait::wait_until;
-use mailrook_types::feature::{LEVEL_FROZEN, LEVEL_HIGHEST};
+use mailrook_types::feature::{LEVEL_FLOOR, LEVEL_HIGHEST};
 use serde_json::Value;
 
 use crate::{
@@ -126,8 +132,8 @@ fn cluster_ca_is_rotated_while_a_node_is_down() {
 
 #[test]
 fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
-    const OLDER: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "1");
-    const NEWER: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "2");
+    const OLDER: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "16");
+    const NEWER: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "17");
     let mut machines = Machines::new(3);
     machines.nodes[0].environment.push(OLDER);
     machines.nodes[0].done(&["cluster", "init"]);
@@ -144,11 +150,9 @@ fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
         let status = node.json(&["status", "--json"])?;
         Ok(status["cluster"]["feature_level"].as_u64().unwrap_or(0))
     };
-    assert_eq!(level(&nodes[1]).unwrap(), 1);
+    assert_eq!(level(&nodes[1]).unwrap(), 16);
     let said = nodes[1].refused(&["cluster", "upgrade"]);
-    assert!(said.contains("the version on n1 supports no feature level above 1"), "{said}");
-    let said = nodes[1].refused(&["cluster", "rotate-ca"]);
-    assert!(said.contains("needs feature level 2"), "{said}");
+    assert!(said.contains("the version on n1 supports no feature level above 16"), "{said}");
 
     // Upgrade the last node.
     nodes[0].stop();
@@ -159,9 +163,9 @@ fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
         if code == 0 { Ok(()) } else { Err(printed + &said) }
     })
     .unwrap();
-    assert_eq!(level(&nodes[1]).unwrap(), 2);
+    assert_eq!(level(&nodes[1]).unwrap(), 17);
     wait_until(TIMEOUT, "everybody knows", || match level(&nodes[0])? {
-        2 => Ok(()),
+        17 => Ok(()),
         other => Err(other.to_string()),
     })
     .unwrap();
@@ -171,7 +175,7 @@ fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
         let saved = fs::read(&member_list).map_err(|error| error.to_string())?;
         // The level is the record's last field.
         match saved.last() {
-            Some(2) => Ok(()),
+            Some(17) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })
@@ -179,18 +183,72 @@ fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
     nodes[0].stop();
     let (code, _, said) = nodes[0].run_with(&["serve", "--keep-root"], &[OLDER]);
     assert_eq!(code, 1, "{said}");
-    assert!(said.contains("the cluster is at feature level 2"), "{said}");
+    assert!(said.contains("the cluster is at feature level 17"), "{said}");
     nodes[1].done(&["domain", "add", "example.org"]);
+}
+
+/// Starts three nodes that pretend to be of the release before the previous one.
+fn start_outdated_cluster() -> Machines {
+    let mut machines = Machines::new(3);
+    for node in &mut machines.nodes {
+        node.environment = up_to(LEVEL_FLOOR - 1);
+    }
+    machines.start(3);
+    machines
+}
+
+fn up_to(level: u32) -> Vec<(&'static str, &'static str)> {
+    vec![("MAILROOK_FEATURE_LEVEL_MAX", &*level.to_string().leak())]
+}
+
+/// Stops an outdated cluster, and starts its first `survivors` nodes with this release.
+fn upgrade_stopped_cluster(survivors: usize) -> Machines {
+    let mut machines = start_outdated_cluster();
+    machines.nodes[0].done(&["domain", "add", "example.test"]);
+    machines.kill(&[2, 1, 0]);
+    for node in &mut machines.nodes[..survivors] {
+        node.environment = up_to(LEVEL_HIGHEST);
+        node.serve();
+    }
+    machines
+}
+
+fn assert_serves_at_the_floor(node: &Node) {
+    node.until_ready();
+    assert_eq!(node.json(&["status", "--json"]).unwrap()["cluster"]["feature_level"], LEVEL_FLOOR);
+    assert!(node.done(&["domain", "list"]).contains("example.test"));
+}
+
+#[test]
+fn cluster_below_the_floor_defers_mail_until_its_lost_member_is_replaced() {
+    let machines = upgrade_stopped_cluster(2);
+    let node = &machines.nodes[0];
+    node.until_status("if lost for good, run `mailrook node replace n3`");
+    let mut greeting = String::new();
+    let smtp = TcpStream::connect(("127.0.0.1", node.port("smtp"))).unwrap();
+    BufReader::new(smtp).read_line(&mut greeting).unwrap();
+    assert!(greeting.starts_with("421 "), "{greeting}");
+    let (code, _, said) = node.run(&["domain", "add", "example.org"]);
+    assert!(code != 0 && said.contains("until the feature level rises"), "{said}");
+    assert!(node.done(&["node", "list"]).contains("n3"));
+
+    node.retry(&["node", "replace", "n3"]);
+    machines.nodes[..2].iter().for_each(assert_serves_at_the_floor);
+}
+
+#[test]
+#[ignore = "needs --system"]
+fn cluster_below_the_floor_is_recovered_without_a_quorum() {
+    let machines = upgrade_stopped_cluster(1);
+    let node = &machines.nodes[0];
+    node.until_status("mailrook recover --lost n2,n3");
+    node.done(&["recover", "--yes", "--lost", "n2,n3"]);
+    assert_serves_at_the_floor(node);
 }
 
 #[test]
 fn node_does_not_run_beside_a_release_before_the_previous_one() {
-    let up_to = |level: u32| vec![("MAILROOK_FEATURE_LEVEL_MAX", &*level.to_string().leak())];
-    let mut machines = Machines::new(3);
-    for node in &mut machines.nodes {
-        node.environment = up_to(LEVEL_FROZEN - 1);
-    }
-    machines.start(3);
+    let mut machines = start_outdated_cluster();
     let nodes = &mut machines.nodes;
     let upgrade = |node: &mut Node| {
         node.stop();
@@ -207,33 +265,25 @@ fn node_does_not_run_beside_a_release_before_the_previous_one() {
     nodes[1].until_ready();
     nodes[1].done(&["domain", "add", "example.test"]);
 
-    // One old node does not keep the upgraded ones from starting, one after the other.
+    // One old node does not make the upgraded ones exit: they wait for it.
     nodes[1].stop();
     nodes[0].serve();
     until_logged(&nodes[0], "n3 runs a release older than");
     upgrade(&mut nodes[1]);
-    nodes[0].until_ready();
-    nodes[0].done(&["domain", "add", "example.org"]);
-    wait_until(TIMEOUT, "the refusal in the status", || match nodes[0].run(&["status"]).1 {
-        status if status.contains("The node n3 is refused: its release is too old") => Ok(()),
-        status => Err(status),
-    })
-    .unwrap();
+    nodes[0].until_not_ready("start n3 with Mailrook");
+    nodes[0].until_status("The node n3 is refused: its release is too old");
     until_logged(&nodes[2], "n3 runs a release older than");
 
     upgrade(&mut nodes[2]);
-    nodes[2].until_ready();
-    let domains = nodes[2].done(&["domain", "list"]);
-    assert!(domains.contains("example.test") && domains.contains("example.org"), "{domains}");
+    nodes.iter().for_each(assert_serves_at_the_floor);
 }
 
 #[test]
 #[ignore = "needs --system"]
-fn slots_move_to_added_shards_once_the_feature_level_allows_it() {
+fn slots_move_to_added_shards_despite_a_crash() {
     const MOVED: &str = "moved slots of the cluster-wide tables";
     let mut machines = Machines::new(1);
     let node = &mut machines.nodes[0];
-    node.environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "2")];
     node.done(&["cluster", "init"]);
     node.serve();
     let led = |node: &Node, shards: usize| {
@@ -251,15 +301,6 @@ fn slots_move_to_added_shards_once_the_feature_level_allows_it() {
     led(node, 2);
     node.done(&["cluster", "set", "--shards", "4"]);
     led(node, 4);
-    // Let the controller check the cluster a few times.
-    std::thread::sleep(std::time::Duration::from_secs(4));
-    assert!(!node.log().contains(MOVED), "{}", node.log());
-    node.stop();
-    // Without the variable, but still as the user who owns the files.
-    node.environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "3")];
-    node.serve();
-    led(node, 4);
-    assert!(node.done(&["cluster", "upgrade"]).contains('3'));
     let to_move = |node: &Node| -> Result<Vec<String>, String> {
         let status = node.json(&["status", "--json"])?;
         let lines = status["cluster"]["healing"].as_array().ok_or("no list")?;
@@ -267,8 +308,13 @@ fn slots_move_to_added_shards_once_the_feature_level_allows_it() {
         let slots = lines.filter(|line| line.contains("slots of the cluster-wide tables"));
         Ok(slots.map(str::to_owned).collect())
     };
-    let begun = to_move(node).unwrap();
-    assert_eq!(begun.len(), 1, "2,048 slots move, which takes a while");
+    wait_until(TIMEOUT, "2,048 slots to move, which takes a while", || {
+        match to_move(node)?.len() {
+            1 => Ok(()),
+            lines => Err(format!("{lines} lines")),
+        }
+    })
+    .unwrap();
     // Kill it in between, as a power failure would.
     node.kill();
     node.serve();

@@ -12,14 +12,11 @@ use crate::{
     harness::{Dev, Session, http},
 };
 
-/// Feature level of the first programs that support such nodes.
-const LEVEL: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "7");
-
 /// Index of the node without a store, after three with one.
 const FRONT: usize = 3;
 
 fn cluster() -> Dev {
-    Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[LEVEL])
+    Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[])
 }
 
 fn user_of(dev: &Dev) -> (&str, &str) {
@@ -133,7 +130,7 @@ fn node_gains_and_drops_the_store_role_without_losing_mail() {
     let data = folder.path().to_str().unwrap();
     let start = |nodes: &str, fronts: &str| {
         let of = ["--nodes", nodes, "--fronts", fronts];
-        Dev::start(&[&["--plaintext", "--data", data], &of[..]].concat(), &[LEVEL])
+        Dev::start(&[&["--plaintext", "--data", data], &of[..]].concat(), &[])
     };
     let without = serde_json::json!(["front", "proxy"]);
     let dev = start("3", "1");
@@ -221,23 +218,16 @@ fn front_end_node_holds_no_replicas_and_is_removed_immediately() {
 }
 
 #[test]
-fn front_end_role_is_refused_for_first_node_old_cluster_or_node_with_replicas() {
+fn front_end_role_is_refused_for_first_node_or_node_with_replicas() {
     const WITHOUT: &str = "roles = [\"front\", \"proxy\"]\n";
     let mut machines = Machines::new(2);
     let nodes = &mut machines.nodes;
     nodes[1].configure_first(WITHOUT);
     let said = nodes[1].refused(&["cluster", "init"]);
     assert!(said.contains("the first node of a cluster must hold replicas"), "{said}");
-    // As if all nodes had the version before such nodes existed.
-    nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "4")];
     nodes[0].done(&["cluster", "init"]);
     nodes[0].serve();
-    let token = nodes[0].token();
-    let said = nodes[1].refused(&["node", "join", &token]);
-    assert!(
-        said.contains("nodes without the store role need feature level 7, and the cluster is at 4"),
-        "{said}"
-    );
+    nodes[0].until_ready();
     // No replica is left behind.
     nodes[0].until_copies(&["n1"]);
     nodes[0].stop();

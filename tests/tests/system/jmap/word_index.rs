@@ -16,15 +16,8 @@ const MESSAGE: &str = "Subject: offer\r\nContent-Type: multipart/mixed; boundary
                        {\\rtf1 Invoices are payable monthly}\r\n--b--\r\n";
 
 /// Starts `nodes` replicas and then a front end, with one message.
-fn start(nodes: u16, level: Option<&str>) -> Node {
-    let level = level.map(|level| ("MAILROOK_FEATURE_LEVEL_MAX".to_owned(), level.to_owned()));
-    let options = NodeOptions {
-        nodes,
-        fronts: 1,
-        accounts: 1,
-        environment: level.into_iter().collect(),
-        ..NodeOptions::default()
-    };
+fn start(nodes: u16) -> Node {
+    let options = NodeOptions { nodes, fronts: 1, accounts: 1, ..NodeOptions::default() };
     let site = Node::start_with(options).unwrap();
     let Account { user, password } = site.account(0);
     let mut imap = Imap::login(site.ports().imap, user, password).unwrap();
@@ -97,7 +90,7 @@ fn assert_imap_agrees_with_jmap(site: &Node, node: usize) {
 
 #[test]
 fn new_attachment_is_found_at_a_front_end() {
-    let site = start(1, None);
+    let site = start(1);
     assert_attachment_is_found(&site, 1);
     for node in [1, 0] {
         assert_imap_agrees_with_jmap(&site, node);
@@ -106,17 +99,8 @@ fn new_attachment_is_found_at_a_front_end() {
 
 #[test]
 #[ignore = "needs --long"]
-fn front_end_at_feature_level_14_scans_and_reports_unsearched_attachments() {
-    let site = start(1, Some("14"));
-    assert_attachment_is_found(&site, 0);
-    assert_eq!(search(&site, 1, "towel"), Some((1, false)));
-    assert_eq!(search(&site, 1, "invoice"), Some((0, false)));
-}
-
-#[test]
-#[ignore = "needs --long"]
 fn failover_needs_no_indexing() {
-    let mut site = start(3, None);
+    let mut site = start(3);
     for node in 0..3 {
         await_index(&site, node);
     }
@@ -137,7 +121,7 @@ fn failover_needs_no_indexing() {
 #[test]
 #[ignore = "needs --long"]
 fn deleted_replica_takes_its_word_index_along() {
-    let site = start(3, None);
+    let site = start(3);
     for node in 0..3 {
         await_index(&site, node);
     }
