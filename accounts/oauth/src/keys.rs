@@ -25,7 +25,7 @@ const KEYS_MAX: usize = 32;
 /// Length in bytes of a P-256 coordinate or an Ed25519 key.
 const POINT_LEN: usize = 32;
 
-/// Lengths in bytes of the RSA moduli that *ring* accepts: 2,048 to 8,192 bits.
+/// Lengths in bytes of the RSA moduli that AWS-LC accepts: 2,048 to 8,192 bits.
 const RSA_MODULUS_LEN: RangeInclusive<usize> = 256..=1024;
 
 /// Public keys that verify signatures.
@@ -172,7 +172,7 @@ fn decode(text: &Option<String>) -> Option<Vec<u8>> {
 }
 
 /// Decodes an unsigned integer. Some libraries add a leading zero byte (RFC 7518 §6.3.1.1), which
-/// *ring* rejects.
+/// AWS-LC rejects.
 fn decode_integer(text: &Option<String>) -> Option<Vec<u8>> {
     let bytes = decode(text)?.into_iter();
     Some(bytes.skip_while(|byte| *byte == 0).collect())
@@ -191,7 +191,7 @@ impl KeyMaterial {
         }
     }
 
-    /// Verifies a signature. *ring* rejects RSA keys with a short or even modulus, and points that
+    /// Verifies a signature. AWS-LC rejects RSA keys with a short or even modulus, and points that
     /// are not on their curve.
     fn verifies(&self, signed: &[u8], signature: &[u8]) -> bool {
         let verdict = match self {

@@ -15,7 +15,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_types::{Date, NodeId};
+use mailrook_types::NodeId;
 use rustls::{
     crypto::aws_lc_rs,
     pki_types::{CertificateDer, UnixTime, pem::PemObject},
@@ -231,69 +231,10 @@ pub(crate) fn pem(label: &str, der: &[u8]) -> Zeroizing<String> {
     text
 }
 
-// The code below parses notAfter, which webpki verifies but does not expose (RFC 5280 §4.1).
-//
-//     Certificate    ::= SEQUENCE { tbsCertificate, ... }
-//     TBSCertificate ::= SEQUENCE { version [0], serialNumber, signature, issuer, validity, ... }
-//     Validity       ::= SEQUENCE { notBefore Time, notAfter Time }
-
-const SEQUENCE: u8 = 0x30;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-
-/// Returns the certificate's expiry in Unix seconds.
+/// Returns the certificate's expiry in Unix seconds, which webpki verifies but does not expose.
 fn not_after(der: &[u8]) -> Option<u64> {
-    let (certificate, _) = read_der_element(der, SEQUENCE)?;
-    let (mut fields, _) = read_der_element(certificate, SEQUENCE)?;
-    for _ in ["version", "serialNumber", "signature", "issuer"] {
-        fields = read_der_element(fields, *fields.first()?)?.1;
-    }
-    let (validity, _) = read_der_element(fields, SEQUENCE)?;
-    let (_, rest) = read_der_element(validity, *validity.first()?)?;
-    let tag = *rest.first()?;
-    let (time, _) = read_der_element(rest, tag)?;
-    parse_der_time(tag, std::str::from_utf8(time).ok()?)
-}
-
-/// Splits off one DER element, and returns its contents and the remaining bytes.
-fn read_der_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (&found, rest) = der.split_first()?;
-    let (&short, rest) = rest.split_first()?;
-    if found != tag {
-        return None;
-    }
-    let (length, rest) = match short {
-        0..=0x7f => (usize::from(short), rest),
-        0x81..=0x84 => {
-            let (digits, rest) = rest.split_at_checked(usize::from(short & 0x7f))?;
-            let add = |sum, digit: &u8| (sum << 8) | usize::from(*digit);
-            (digits.iter().fold(0, add), rest)
-        }
-        _ => return None,
-    };
-    rest.split_at_checked(length)
-}
-
-/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` (RFC 5280 §4.1.2.5) into Unix seconds.
-fn parse_der_time(tag: u8, time: &str) -> Option<u64> {
-    let digits = time.strip_suffix('Z').filter(|time| time.bytes().all(|b| b.is_ascii_digit()))?;
-    let (year, rest) = match tag {
-        UTC_TIME => digits.split_at_checked(2)?,
-        GENERALIZED_TIME => digits.split_at_checked(4)?,
-        _ => return None,
-    };
-    let mut year: u16 = year.parse().ok()?;
-    if tag == UTC_TIME {
-        year += if year >= 50 { 1900 } else { 2000 };
-    }
-    let field = |n: usize| rest.get(2 * n..2 * n + 2)?.parse::<u8>().ok();
-    if rest.len() != 10 {
-        return None;
-    }
-    let date = Date::new(year, field(0)?, field(1)?)?;
-    let days = u64::try_from(date.days_since_epoch()).ok()?;
-    let [hour, minute, second] = [field(2)?, field(3)?, field(4)?].map(u64::from);
-    Some(((days * 24 + hour) * 60 + minute) * 60 + second)
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    certificate.validity().not_after.timestamp().try_into().ok()
 }
 
 #[cfg(test)]
@@ -319,20 +260,19 @@ mod tests {
 
     #[test]
     fn end_of_validity_is_parsed() {
-        assert_eq!(parse_der_time(UTC_TIME, "700101000000Z"), Some(0));
-        assert_eq!(parse_der_time(UTC_TIME, "260301120000Z"), Some(1_772_366_400));
-        assert_eq!(parse_der_time(GENERALIZED_TIME, "20500229000000Z"), None);
-        assert_eq!(parse_der_time(GENERALIZED_TIME, "20991231235959Z"), Some(4_102_444_799));
-        assert_eq!(parse_der_time(UTC_TIME, "261301000000Z"), None);
-        assert_eq!(parse_der_time(UTC_TIME, "2613010000Z"), None);
-        assert_eq!(parse_der_time(GENERALIZED_TIME, "-001010100000Z"), None);
+        // Years from 2050 have another encoding (RFC 5280 §4.1.2.5).
+        for (year, expected) in [(2026, 1_767_225_600), (2100, 4_102_444_800)] {
+            let mut parameters = rcgen::CertificateParams::default();
+            parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let certificate = parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(not_after(certificate.der()), Some(expected));
+        }
     }
 
     proptest::proptest! {
         #[test]
-        fn no_bytes_are_too_much(bytes: Vec<u8>, text: String, tag: u8) {
+        fn no_bytes_are_too_much(bytes: Vec<u8>, text: String) {
             let _ = not_after(&bytes);
-            let _ = parse_der_time(tag, &text);
             let _ = parse_node_name(&text);
             let _ = ClusterCertificate::from_der(bytes);
             let _ = ClusterCertificate::from_pem(&text);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use instant_acme::CertificateIdentifier;
-use rustls::pki_types::Der;
+use rustls::pki_types::CertificateDer;
 use serde::Deserialize;
 
 use crate::http_client::AuthorityClient;
@@ -51,47 +51,7 @@ fn parse_window(body: &[u8]) -> Option<RenewalWindow> {
 
 /// Identifier of a DER certificate: its authority key identifier and serial number (RFC 9773 §4.1).
 pub(crate) fn identifier(certificate: &[u8]) -> Option<CertificateIdentifier<'static>> {
-    const INTEGER: u8 = 0x02;
-    const OCTET_STRING: u8 = 0x04;
-    const OID: u8 = 0x06;
-    const SEQUENCE: u8 = 0x30;
-    // Context tags of RFC 5280 §4.1 and §4.2.1.1.
-    const EXTENSIONS: u8 = 0xa3;
-    const KEY_IDENTIFIER: u8 = 0x80;
-    /// OID of the authority key identifier extension: 2.5.29.35.
-    const AUTHORITY_KEY_IDENTIFIER: &[u8] = &[0x55, 0x1d, 0x23];
-
-    let to_be_signed = find(find(certificate, SEQUENCE)?, SEQUENCE)?;
-    let serial = find(to_be_signed, INTEGER)?;
-    let extensions = find(find(to_be_signed, EXTENSIONS)?, SEQUENCE)?;
-    let (_, extension) = der_values(extensions)
-        .find(|(_, extension)| find(extension, OID) == Some(AUTHORITY_KEY_IDENTIFIER))?;
-    let key = find(find(find(extension, OCTET_STRING)?, SEQUENCE)?, KEY_IDENTIFIER)?;
-    Some(CertificateIdentifier::new(Der::from_slice(key), Der::from_slice(serial)).into_owned())
-}
-
-fn find(bytes: &[u8], tag: u8) -> Option<&[u8]> {
-    der_values(bytes).find_map(|(found, content)| (found == tag).then_some(content))
-}
-
-/// Iterates over the tags and contents of consecutive DER values, until one is invalid.
-fn der_values(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (&[tag, first], rest) = bytes.split_first_chunk::<2>()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x83 => {
-                let (octets, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                let length =
-                    (octets.iter()).fold(0, |length, octet| length << 8 | usize::from(*octet));
-                (length, rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        bytes = rest;
-        Some((tag, content))
-    })
+    CertificateIdentifier::try_from(&CertificateDer::from(certificate)).ok()
 }
 
 #[cfg(test)]

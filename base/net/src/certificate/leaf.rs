@@ -2,11 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rustls::{
-    crypto::aws_lc_rs,
-    pki_types::{CertificateDer, UnixTime},
-};
+use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256, Sha384, Sha512};
+use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
 use super::SELF_MADE_ISSUER;
 
@@ -23,29 +21,12 @@ pub(super) fn dns_names(leaf: &CertificateDer<'_>) -> Vec<String> {
 pub(super) fn validity(leaf: &CertificateDer<'_>) -> Option<(Duration, Duration)> {
     /// Latest possible `notAfter`, which denotes a certificate without expiry (RFC 5280 §4.1.2.5).
     const NO_EXPIRATION: Duration = Duration::from_secs(253_402_300_799);
-    let certificate = webpki::EndEntityCert::try_from(leaf).ok()?;
-    // The validity period is checked before the chain, and the error contains the violated bound.
-    let checked_at = |time| {
-        certificate.verify_for_usage(
-            aws_lc_rs::default_provider().signature_verification_algorithms.all,
-            &[],
-            &[],
-            UnixTime::since_unix_epoch(time),
-            webpki::KeyUsage::server_auth(),
-            None,
-            None,
-        )
-    };
-    let from = match checked_at(Duration::ZERO) {
-        Err(webpki::Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
-        _ => 0,
-    };
-    match checked_at(NO_EXPIRATION) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => {
-            Some((Duration::from_secs(from), Duration::from_secs(not_after.as_secs())))
-        }
-        _ => None,
-    }
+    let (_, certificate) = parse_x509_certificate(leaf).ok()?;
+    let since_epoch =
+        |time: ASN1Time| Duration::from_secs(time.timestamp().try_into().unwrap_or(0));
+    let validity = certificate.validity();
+    let (from, until) = (since_epoch(validity.not_before), since_epoch(validity.not_after));
+    (until < NO_EXPIRATION).then_some((from, until))
 }
 
 /// True if the server or `mailrook setup` generated the certificate, so that clients do not trust
@@ -66,8 +47,8 @@ pub(super) fn server_end_point(leaf: &CertificateDer<'_>) -> Option<Arc<[u8]>> {
     const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01];
     /// OID prefix 1.2.840.10045.4.3: ECDSA with SHA-2.
     const ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x04, 0x03];
-    let oid = signature_algorithm(leaf)?;
-    let (family, last) = (oid.get(..oid.len() - 1)?, *oid.last()?);
+    let (_, certificate) = parse_x509_certificate(leaf).ok()?;
+    let (&last, family) = certificate.signature_algorithm.algorithm.as_bytes().split_last()?;
     match (family, last) {
         (RSA, 4 | 5 | 11) | (ECDSA, 2) => Some(Sha256::digest(leaf).to_vec().into()),
         (RSA, 12) | (ECDSA, 3) => Some(Sha384::digest(leaf).to_vec().into()),
@@ -76,45 +57,18 @@ pub(super) fn server_end_point(leaf: &CertificateDer<'_>) -> Option<Arc<[u8]>> {
     }
 }
 
-/// Signature's OID in `Certificate ::= SEQUENCE { tbsCertificate, signatureAlgorithm SEQUENCE { OID, … }, … }`.
-fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
-    let (certificate, _) = der_value(certificate, 0x30)?;
-    let (_, after_tbs) = der_value(certificate, 0x30)?;
-    let (algorithm, _) = der_value(after_tbs, 0x30)?;
-    let (oid, _) = der_value(algorithm, 0x06)?;
-    (!oid.is_empty()).then_some(oid)
-}
-
-/// Splits off a DER value with this tag. Returns its content and the remaining bytes.
-fn der_value(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (&[found, first], rest) = bytes.split_first_chunk::<2>()?;
-    if found != tag {
-        return None;
-    }
-    let (len, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
-        0x81..=0x84 => {
-            let (len, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            (len.iter().fold(0, |len, byte| len << 8 | usize::from(*byte)), rest)
-        }
-        _ => return None,
-    };
-    rest.split_at_checked(len)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn reads_der_of_any_kind() {
-        assert_eq!(signature_algorithm(&[]), None);
-        assert_eq!(signature_algorithm(&[0x30, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
-        assert_eq!(signature_algorithm(&[0x30, 0x80, 0, 0]), None);
-        let mut certificate = Vec::new();
-        for n in 0..200u8 {
-            certificate.push(n.wrapping_mul(31));
-            signature_algorithm(&certificate);
+    fn truncated_certificate_has_no_fields() {
+        let made = rcgen::generate_simple_self_signed(["mail.test".to_owned()]).unwrap();
+        let der: &[u8] = made.cert.der();
+        for length in 0..=der.len() {
+            let leaf = CertificateDer::from(&der[..length]);
+            assert_eq!(validity(&leaf).is_some(), length == der.len());
+            assert_eq!(server_end_point(&leaf).is_some(), length == der.len());
         }
     }
 }

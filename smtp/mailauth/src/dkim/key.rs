@@ -2,10 +2,14 @@
 
 use aws_lc_rs::{
     digest::{SHA256, digest},
-    signature::{ED25519, RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey},
+    signature::{
+        ED25519, ED25519_PUBLIC_KEY_LEN, RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY,
+        UnparsedPublicKey,
+    },
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_dns::{DnsName, resolve::QueryType};
+use x509_parser::{prelude::FromDer, public_key::RSAPublicKey, x509::SubjectPublicKeyInfo};
 
 use super::{DkimVerificationError, SigningIdentity};
 use crate::{
@@ -109,6 +113,10 @@ impl PublicKey {
                 let algorithm = &RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY;
                 UnparsedPublicKey::new(algorithm, der).verify(signed, signature)
             }
+            // The library would also take a `SubjectPublicKeyInfo`, which other verifiers refuse.
+            KeyOctets::Ed25519(key) if key.len() != ED25519_PUBLIC_KEY_LEN => {
+                return Err(DkimVerificationError::SignatureMismatch);
+            }
             // RFC 8463 §3: the signature covers the hash.
             KeyOctets::Ed25519(key) => {
                 let hash = digest(&SHA256, signed);
@@ -119,31 +127,76 @@ impl PublicKey {
     }
 }
 
-const SEQUENCE: u8 = 0x30;
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-
 /// Parses an RSA key: a `SubjectPublicKeyInfo`, as published in practice, or a bare `RSAPublicKey` (RFC 6376 §3.6.1).
 fn parse_rsa_key(octets: &[u8]) -> Option<KeyOctets> {
-    let (outer, _) = der_element(SEQUENCE, octets)?;
-    let der = match der_element(SEQUENCE, outer) {
-        Some((_, rest)) => der_element(BIT_STRING, rest)?.0.strip_prefix(&[0])?,
-        None => octets,
+    // Any algorithm identifier is accepted, as are bytes after the structure.
+    let der = match SubjectPublicKeyInfo::from_der(octets) {
+        Ok((_, info)) => info.subject_public_key.data.into_owned(),
+        Err(_) => octets.to_vec(),
     };
-    let (numbers, _) = der_element(SEQUENCE, der)?;
-    let (modulus, _) = der_element(INTEGER, numbers)?;
+    let (_, RSAPublicKey { modulus, .. }) = RSAPublicKey::from_der(&der).ok()?;
     let first = modulus.iter().position(|byte| *byte != 0)?;
     let unused = usize::try_from(modulus[first].leading_zeros()).ok()?;
-    Some(KeyOctets::Rsa { der: der.to_vec(), bits: (modulus.len() - first) * 8 - unused })
+    let bits = (modulus.len() - first) * 8 - unused;
+    Some(KeyOctets::Rsa { der, bits })
 }
 
-/// Splits off a DER element with this tag. Returns its content and the rest.
-fn der_element(tag: u8, der: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = match *der.strip_prefix(&[tag])? {
-        [length @ ..=0x7f, ref rest @ ..] => (usize::from(length), rest),
-        [0x81, length, ref rest @ ..] => (usize::from(length), rest),
-        [0x82, high, low, ref rest @ ..] => (usize::from(u16::from_be_bytes([high, low])), rest),
-        _ => return None,
+#[cfg(test)]
+mod tests {
+    use aws_lc_rs::{
+        encoding::AsDer,
+        rand::SystemRandom,
+        rsa::KeySize,
+        signature::{Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair},
     };
-    rest.split_at_checked(length)
+
+    use super::*;
+
+    fn parse(key: &[u8], algorithm: DkimAlgorithm) -> Result<PublicKey, DkimVerificationError> {
+        let record = format!("k={}; p={}", algorithm.key_name(), STANDARD.encode(key));
+        PublicKey::parse(record.as_bytes(), algorithm)
+    }
+
+    /// Encodes a DER value, with two octets of length even if one would do.
+    fn element(tag: u8, content: &[u8]) -> Vec<u8> {
+        let [high, low] = u16::try_from(content.len()).unwrap().to_be_bytes();
+        [&[tag, 0x82, high, low][..], content].concat()
+    }
+
+    #[test]
+    fn oddly_encoded_rsa_keys_verify() {
+        let pair = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
+        let mut signature = [0; 256];
+        pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), b"header", &mut signature).unwrap();
+        let bare: &[u8] = pair.public_key().as_ref();
+        let bits = element(0x03, &[&[0][..], bare].concat());
+        let wrap =
+            |algorithm: &[u8]| element(0x30, &[element(0x30, algorithm), bits.clone()].concat());
+        let rsa = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
+        let sha256_with_rsa = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0b\x05\x00";
+        for (what, key) in [
+            ("bare", bare.to_vec()),
+            ("long lengths", wrap(rsa)),
+            ("no parameters", wrap(&rsa[..11])),
+            ("another algorithm", wrap(sha256_with_rsa)),
+            ("trailing bytes", [wrap(rsa), vec![0, 0]].concat()),
+        ] {
+            let key = parse(&key, DkimAlgorithm::Rsa).expect(what);
+            assert!(key.verify(b"header", &signature).is_ok(), "{what}");
+            assert!(key.verify(b"forged", &signature).is_err(), "{what}");
+        }
+    }
+
+    /// RFC 8463 §4.2.
+    #[test]
+    fn ed25519_key_verifies_only_in_raw_form() {
+        let pair = Ed25519KeyPair::generate().unwrap();
+        let signature = pair.sign(digest(&SHA256, b"header").as_ref());
+        let verifies = |key: &[u8]| {
+            let key = parse(key, DkimAlgorithm::Ed25519).unwrap();
+            key.verify(b"header", signature.as_ref()).is_ok()
+        };
+        assert!(verifies(pair.public_key().as_ref()));
+        assert!(!verifies(pair.public_key().as_der().unwrap().as_ref()));
+    }
 }
