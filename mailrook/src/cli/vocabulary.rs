@@ -2,7 +2,7 @@
 
 use std::{env, ffi::OsString, fs};
 
-use clap::{CommandFactory, error::ErrorKind};
+use clap::CommandFactory;
 use mailrook_admin_cli::syntax::{self, visible_commands};
 
 use super::{Cli, usage};

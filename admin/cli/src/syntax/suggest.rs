@@ -115,6 +115,7 @@ pub(super) fn add_tips(mut error: clap::Error, root: &Command, line: &[OsString]
         (None, ErrorKind::UnknownArgument) if unknown.starts_with('-') => {
             let typo_of = find_option(command, typo_of).filter(|_| is_typo);
             let option = similar_option(command, name).or(typo_of.and_then(clap::Arg::get_long));
+            let option = option.or_else(|| misspelt_similar_option(command, name));
             match operand_tip(&path, command, name).filter(|_| option != Some("account")) {
                 Some(tip) => vec![tip],
                 None => match option {
@@ -183,6 +184,13 @@ fn similar_option(command: &Command, name: &str) -> Option<&'static str> {
     let similar = SIMILAR_OPTIONS.iter().filter(|(_, names)| names.contains(&name));
     (similar.map(|(option, _)| *option))
         .find(|option| (command.get_arguments()).any(|known| known.get_long() == Some(*option)))
+}
+
+/// Finds the option for a typo of the name that other programs give it, such as `--usr`.
+fn misspelt_similar_option(command: &Command, name: &str) -> Option<&'static str> {
+    let names = SIMILAR_OPTIONS.iter().flat_map(|(_, names)| *names);
+    let mut close = names.filter(|similar| strsim::jaro(name, similar) >= TYPO_SIMILARITY_MIN);
+    close.find_map(|similar| similar_option(command, similar))
 }
 
 /// Explains that the command takes an operand in place of the option `name`.
