@@ -34,22 +34,23 @@ enum Applied {
 /// Values by description.
 type Facts = BTreeMap<String, (String, Applied)>;
 
-/// Describes what was added, changed or removed, except for revocations and new legal holds.
+/// Lists the changes, except for revocations and new legal holds. Each is "added", "changed" or
+/// "removed", with the item's description.
 pub(crate) fn between(
     before: &DirectoryState<'_>,
     after: &DirectoryState<'_>,
-) -> Result<Vec<String>, RestoreError> {
+) -> Result<Vec<(&'static str, String)>, RestoreError> {
     // Both name accounts as at the end, so that a rename is one change.
     let (before, after) = (facts(before, after)?, facts(after, after)?);
     let changed = after.iter().filter_map(|(what, value)| match before.get(what) {
         _ if value.1 == Applied::Addition => None,
-        None => Some(format!("added: {what}")),
-        Some(old) => (old != value).then(|| format!("changed: {what}")),
+        None => Some(("added", what.clone())),
+        Some(old) => (old != value).then(|| ("changed", what.clone())),
     });
     let gone = before
         .iter()
         .filter(|(what, (_, applied))| *applied != Applied::Removal && !after.contains_key(*what));
-    Ok(changed.chain(gone.map(|(what, _)| format!("removed: {what}"))).collect())
+    Ok(changed.chain(gone.map(|(what, _)| ("removed", what.clone()))).collect())
 }
 
 fn facts(

@@ -124,7 +124,8 @@ impl Merge<'_> {
             report.problems.extend(problems);
         }
         if let Some(at_fork) = past.at_fork {
-            report.not_copied.extend(differences::between(at_fork, past.at_end)?);
+            let changes = differences::between(at_fork, past.at_end)?;
+            report.not_copied.extend(changes.iter().map(|(how, what)| format!("{how}: {what}")));
         }
         report.notes.insert(format!(
             "Mail and revocations that had not reached the backup by {} are lost, and cannot be \

@@ -288,7 +288,7 @@ fn merge_repeats_new_legal_holds_and_only_lists_lifted_ones() {
     assert_eq!(scopes, ["example.test: all", "eve@example.test: own", "joe@other.test: all"]);
     assert_eq!(plan.missing, std::slice::from_ref(&sue.address));
     let listed = differences::between(&DirectoryState::of_view(&fork), at_end).unwrap();
-    assert_eq!(listed, ["removed: legal hold of ann@example.test"]);
+    assert_eq!(listed, [("removed", "legal hold of ann@example.test".to_owned())]);
 }
 
 #[test]

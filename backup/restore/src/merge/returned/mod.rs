@@ -108,8 +108,7 @@ fn merge_groups(
         })?;
     }
     if let Some(at_fork) = &at_fork {
-        for line in differences::between(at_fork, at_end)? {
-            let (how, what) = line.split_once(": ").unwrap_or(("changed", line.as_str()));
+        for (how, what) in differences::between(at_fork, at_end)? {
             steps.outcome.left.push(format!("{what}, {how} only on the former primary"));
         }
     }
