@@ -426,7 +426,7 @@ async fn old_session_needs_the_password_for_new_credentials() {
 }
 
 #[tokio::test]
-async fn administrator_enrols_a_second_factor_unless_the_site_forbids_it() {
+async fn administrator_enrols_a_second_factor_only_if_the_site_allows_it() {
     use mailrook_shared_state::policies;
     use mailrook_store_api::meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 
@@ -442,11 +442,11 @@ async fn administrator_enrols_a_second_factor_unless_the_site_forbids_it() {
     stored.unwrap().unwrap();
     let key = front.logins.new_totp_key(&user).unwrap().text;
     let code = totp::present_code(&totp::parse_key(&key).unwrap(), Timestamp::now());
-    let mut strict = front.services.clone();
-    Arc::make_mut(&mut strict.config).admin_self_enrolment = false;
-    let store = Arc::new(cluster.clone());
-    let strict = BrowserLogins::new(strict, store.clone(), store, Arc::default());
-    let enrolled = strict.turn_on_second_factor(&user, &key, &code, FRESH);
+    let enrolled = front.logins.turn_on_second_factor(&user, &key, &code, FRESH);
     assert!(refusal(enrolled.await).contains("mailrook admin second-factor"));
-    front.turn_on_second_factor(&user).await;
+    let mut lenient = front.services.clone();
+    Arc::make_mut(&mut lenient.config).admin_self_enrolment = true;
+    let store = Arc::new(cluster.clone());
+    let lenient = BrowserLogins::new(lenient, store.clone(), store, Arc::default());
+    lenient.turn_on_second_factor(&user, &key, &code, FRESH).await.unwrap();
 }

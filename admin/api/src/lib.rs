@@ -147,7 +147,7 @@ pub use shards::list_shards;
 pub use share::{MailboxShare, ShareGrantee};
 pub use sieve::{AccountSieveInfo, ForwardingInfo, ScriptOwner, SieveScriptInfo, VacationInfo};
 pub use status::{CertificateInfo, FailedOrderInfo, ListenerInfo, ServerHealth, ServerStatus};
-pub use upgrade::UpgradeStatus;
+pub use upgrade::{UpcomingDefault, UpgradeStatus};
 
 // Modules that declare operations are exported whole, so that a new type needs no entry here.
 pub use account_sync::*;

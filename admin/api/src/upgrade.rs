@@ -14,4 +14,20 @@ pub struct UpgradeStatus {
     pub upgrade_after_ms: u64,
     /// Rest of that time, during which a downgrade is possible; set with `feature_level_possible`.
     pub remaining_ms: Option<u64>,
+    /// Defaults that begin when the level rises, unless an operator opts out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upcoming_defaults: Vec<UpcomingDefault>,
+}
+
+/// Behaviour that a higher feature level turns on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum UpcomingDefault {
+    /// Deleted mail is kept for 14 days.
+    KeptMail,
+    /// Accounts move to balance the shards.
+    AutoRebalance,
+    /// Shards are added as the cluster grows.
+    AutoShards,
 }

@@ -201,10 +201,17 @@ fn own(status: &ServerStatus) -> String {
 fn feature_level_line(status: &ServerStatus) -> Option<String> {
     let upgrade = status.upgrade.as_ref()?;
     let level = upgrade.feature_level;
-    match downgrade_window(upgrade) {
-        Some(window) => Some(format!("feature level: {level}; {window}\n  -> {UPGRADE_ADVICE}\n")),
-        None => (status.cluster.is_none()).then(|| format!("feature level: {level}\n")),
+    let mut text = match downgrade_window(upgrade) {
+        Some(window) => format!("feature level: {level}; {window}\n  -> {UPGRADE_ADVICE}\n"),
+        None if status.cluster.is_none() || !upgrade.upcoming_defaults.is_empty() => {
+            format!("feature level: {level}\n")
+        }
+        None => return None,
+    };
+    for (effect, advice) in mailrook_doctor::upcoming_default_notices(status) {
+        text += &format!("  {effect}\n  -> {advice}\n");
     }
+    Some(text)
 }
 
 /// Shows the space that decoding, compressing and sharing attachments saves on this node.

@@ -8,8 +8,9 @@ mod timer;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use mailrook_admin_api::UpgradeStatus;
+use mailrook_admin_api::{UpcomingDefault, UpgradeStatus};
 use mailrook_admin_host::AdminError;
+use mailrook_admin_server::{store_opt_outs, upcoming_defaults};
 use mailrook_cluster::RaftRole;
 use mailrook_control::{ClusterState, NodeReport, fetch_cluster_state, node_records};
 use mailrook_store_api::{
@@ -42,12 +43,19 @@ impl FeatureLevelUpgrade {
             Some(to) => Some(timer::remaining(directory, to, delay, Timestamp::now()).await?),
             None => None,
         };
+        let mut upcoming = match level < self.level_max {
+            true => upcoming_defaults(directory).await?,
+            false => Vec::new(),
+        };
+        // A standalone server neither rebalances nor adds shards.
+        upcoming.retain(|it| self.local.peers.is_some() || *it == UpcomingDefault::KeptMail);
         let ms = |time| millis(time).unsigned_abs();
         Ok(UpgradeStatus {
             feature_level: level,
             feature_level_possible: possible,
             upgrade_after_ms: ms(delay),
             remaining_ms: remaining.map(ms),
+            upcoming_defaults: upcoming,
         })
     }
 
@@ -113,6 +121,7 @@ impl FeatureLevelUpgrade {
     }
 
     pub(crate) async fn raise(&self, to: u32) -> Result<(), AdminError> {
+        Box::pin(store_opt_outs(&self.local.client)).await?;
         let raise = meta_command::raise_feature_level(to);
         self.local.client.write(raise).await??;
         tracing::info!(level = to, "raised the feature level");

@@ -28,16 +28,8 @@ pub(super) fn judge_own(notes: &mut FindingsBuilder, status: &ServerStatus) {
     );
 }
 
-/// Names the disks that no move can relieve, with the space to add, and offers automatic shards.
+/// Names the disks that no move can relieve, with the space to add.
 pub(super) fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
-    let adds_shards = cluster.auto_rebalance.as_ref().is_some_and(|auto| auto.adds_shards);
-    if !adds_shards {
-        notes.add(
-            Severity::Advice,
-            "The number of shards does not follow the nodes and the mail.",
-            "`mailrook cluster set --shards auto` adds shards as needed, and moves accounts to them.",
-        );
-    }
     let short = cluster.nodes.iter().filter_map(|node| {
         let gigabytes = node.disk?.missing_bytes.div_ceil(1_000_000_000);
         let zone =

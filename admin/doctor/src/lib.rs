@@ -9,7 +9,6 @@
 //! DNS, the web servers of MTA-STS policies, this site's own ports, and a host that the operator
 //! specifies.
 
-mod access_settings;
 mod account_sync;
 mod block_lists;
 mod capacity;
@@ -76,7 +75,7 @@ pub use site::SiteFacts;
 pub use smtp_clients::{unsigned_authors, withheld_signature};
 pub use spam_filter::BayesTraining;
 pub use spf_listing::{OutboundIdentity, SpfListing, check_spf_listing};
-pub use upgrade::{UPGRADE_ADVICE, downgrade_window};
+pub use upgrade::{UPGRADE_ADVICE, downgrade_window, upcoming_default_notices};
 pub use verdict::overview;
 
 /// Information about the host that only a running server can provide.
@@ -144,7 +143,6 @@ async fn examine_host_unboxed(
     let mut filter = spam_filter::judge(&site.hostname, site.spam_filter.as_ref(), training);
     filter.extend_from_slice(&site.hook_findings);
     filter.extend_from_slice(&site.client_findings);
-    filter.extend_from_slice(&site.access_findings);
     let (own, out, names, ordered, lists) = futures::join!(
         own,
         out,

@@ -85,7 +85,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
             .subsystem(Subsystem::Capacity, |notes| super::capacity::judge_cluster(notes, cluster));
     }
     if let Some(upgrade) = &status.upgrade {
-        notes.subsystem(Subsystem::Server, |notes| super::upgrade::judge(notes, upgrade));
+        notes.subsystem(Subsystem::Server, |notes| super::upgrade::judge(notes, status, upgrade));
     }
     if let Some(scrub) = &status.scrub {
         notes.subsystem(Subsystem::Disk, |notes| super::scrub::judge(notes, scrub));

@@ -19,7 +19,7 @@ use mailrook_types::{Domain, NodeRole};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
 use super::{
-    OrderedName, access_settings,
+    OrderedName,
     route_sources::{self, RouteSource},
     smtp_clients, spam_filter,
 };
@@ -59,8 +59,6 @@ pub struct SiteFacts {
     pub client_findings: Vec<Finding>,
     /// Findings on the configured hooks.
     pub hook_findings: Vec<Finding>,
-    /// Findings on the settings that control access.
-    pub access_findings: Vec<Finding>,
     /// DNS resolver.
     pub dns: Arc<dyn Resolve>,
     /// Fetcher of MTA-STS policies.
@@ -174,7 +172,6 @@ impl SiteFacts {
             clients: config.smtp_client.clone(),
             client_findings: smtp_clients::judge(config),
             hook_findings: spam_filter::judge_hooks(config),
-            access_findings: access_settings::judge(config),
             hostname,
             chain,
             is_chain_unknown: false,

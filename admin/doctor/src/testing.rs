@@ -58,7 +58,6 @@ impl Test {
             spam_filter: None,
             clients: Vec::new(),
             client_findings: Vec::new(),
-            access_findings: Vec::new(),
             hook_findings: Vec::new(),
             chain: vec![leaf],
             is_chain_unknown: false,

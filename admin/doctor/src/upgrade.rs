@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mailrook_admin_api::{Severity, UpgradeStatus};
+use mailrook_admin_api::{ServerStatus, Severity, UpcomingDefault, UpgradeStatus};
 use mailrook_config::TimeSpan;
-use mailrook_types::feature::PREVIOUS_RELEASE;
+use mailrook_types::{Feature, feature::PREVIOUS_RELEASE};
 
 use super::findings_builder::FindingsBuilder;
 
@@ -27,10 +27,44 @@ pub fn downgrade_window(upgrade: &UpgradeStatus) -> Option<String> {
     })
 }
 
-pub(super) fn judge(notes: &mut FindingsBuilder, upgrade: &UpgradeStatus) {
+/// Describes each default that begins when the level rises, with the command that opts out.
+pub fn upcoming_default_notices(status: &ServerStatus) -> Vec<(String, String)> {
+    let groups = status.cluster.iter().flat_map(|cluster| &cluster.groups);
+    let shards = match groups.filter(|group| group.shard != 0).count() {
+        0 => "NUMBER".to_owned(),
+        count => count.to_string(),
+    };
+    let notice = |default: &UpcomingDefault| {
+        let (effect, command) = match default {
+            UpcomingDefault::KeptMail => (
+                "deleted mail stays on the disk for 14 days, so that users can restore it",
+                "autoexpunge set --keep-deleted none".to_owned(),
+            ),
+            UpcomingDefault::AutoRebalance => (
+                "accounts move automatically to balance the shards",
+                "cluster set --auto-rebalance off".to_owned(),
+            ),
+            UpcomingDefault::AutoShards => (
+                "shards are added as the cluster grows, and cannot be removed",
+                format!("cluster set --shards {shards}"),
+            ),
+        };
+        let level = Feature::CommonDefaults.level();
+        (
+            format!("From feature level {level}, {effect}."),
+            format!("To opt out, run `mailrook {command}`."),
+        )
+    };
+    status.upgrade.iter().flat_map(|upgrade| &upgrade.upcoming_defaults).map(notice).collect()
+}
+
+pub(super) fn judge(notes: &mut FindingsBuilder, status: &ServerStatus, upgrade: &UpgradeStatus) {
     if let Some(window) = downgrade_window(upgrade) {
         let found = format!("The feature level is {}; {window}.", upgrade.feature_level);
         notes.add(Severity::Advice, found, UPGRADE_ADVICE);
+    }
+    for (found, advice) in upcoming_default_notices(status) {
+        notes.add(Severity::Advice, found, advice);
     }
 }
 
@@ -48,9 +82,11 @@ mod tests {
                 feature_level_possible: Some(15),
                 upgrade_after_ms: 259_200_000,
                 remaining_ms: Some(remaining_ms),
+                upcoming_defaults: vec![UpcomingDefault::KeptMail],
             });
             let found = node::judge(&status);
             assert!(found.iter().any(|one| one.found.contains(text)), "{found:?}");
+            assert!(found.iter().any(|one| one.found.contains("14 days")), "{found:?}");
             assert_eq!(node::problems(&status), []);
         }
     }

@@ -26,6 +26,24 @@ pub fn forwarder_problem(config: &Config, suspects: &[IpAddr]) -> Option<Finding
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
 }
 
+/// Reports a loopback client whose mail the filter has stopped, unless it is listed by now.
+pub fn loopback_client_problem(config: &Config, ip: IpAddr) -> Option<Finding> {
+    if is_listed(config, ip) {
+        return None;
+    }
+    let found = format!(
+        "Mail from the unlisted local client {ip} is filtered, and was deferred or marked as spam."
+    );
+    let advice = format!(
+        "If it is a mail gateway or an application, add the entry `[[smtp_client]]` \
+         `preset = \"gateway\"` `networks = [\"{ip}\"]`, and run `mailrook reload`. A proxy or \
+         tunnel must send the PROXY protocol instead. The warning ends after an hour without such \
+         mail."
+    );
+    let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
+}
+
 /// Reports a listed reverse proxy that does not name its clients.
 pub fn reverse_proxy_problem(config: &Config, proxy: &str) -> Finding {
     let found = format!(

@@ -45,7 +45,9 @@ pub use clock::clock_problems;
 pub use crash_record::CrashRecord;
 pub use crashes::Crashes;
 pub use formation::{cluster_secret_problem, foreign_cluster_problems, seed_problem};
-pub use forwarder::{default_gateways, forwarder_problem, reverse_proxy_problem};
+pub use forwarder::{
+    default_gateways, forwarder_problem, loopback_client_problem, reverse_proxy_problem,
+};
 pub use garbage::{add_garbage_metrics, garbage_problems};
 pub use history::{HistoryHealth, MailCounters, SpamOutcomes, read_history, record_history};
 pub use jobs::{add_job_metrics, job_problem};

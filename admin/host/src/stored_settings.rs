@@ -4,10 +4,7 @@
 
 use mailrook_config::SiteSettings;
 use mailrook_shared_state::{Codec, Setting, Swap};
-use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls as _, StoreError,
-    meta::{SETTING_BYTES_MAX, meta_query},
-};
+use mailrook_store_api::{AccountDirectory, StoreError, meta::SETTING_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 const SETTING: Setting<'static, StoredSettings> = Setting::new(StoredSettings::NAME, Codec::JSON);
@@ -58,19 +55,6 @@ impl StoredSettings {
         let swap = SETTING.compare_and_put(directory, row.stored, Some(&new)).await?;
         Ok(matches!(swap, Swap::Written).then_some(new))
     }
-
-    /// Stores the first values of a new directory, or returns false for any other. Call this before
-    /// the founder raises the feature level, so that a crash between the two cannot lose them.
-    pub async fn found(
-        directory: &dyn AccountDirectory,
-        values: SiteSettings,
-    ) -> Result<bool, StoreError> {
-        let is_new = directory.read(meta_query::cluster_settings()).await?.is_at_first_level();
-        if is_new {
-            SETTING.get_or_insert(directory, StoredSettings { revision: 1, values }).await?;
-        }
-        Ok(is_new)
-    }
 }
 
 #[cfg(test)]
@@ -94,16 +78,5 @@ mod tests {
         assert!(large.to_string().contains("the limit is 65536"), "{large}");
         let stored = store.setting("site-settings").await.unwrap().unwrap();
         assert_eq!(stored, br#"{"revision":1,"values":{"imap.comment":"\"a\""}}"#);
-    }
-
-    #[tokio::test]
-    async fn only_a_new_directory_is_founded_and_only_once() {
-        for (level, expected) in [(1, comment("a")), (15, SiteSettings::default())] {
-            let store = MemoryCluster::with_directory_at(level);
-            for text in ["a", "b"] {
-                StoredSettings::found(&store, comment(text)).await.unwrap();
-            }
-            assert_eq!(StoredSettings::read(&store).await.unwrap().values, expected);
-        }
     }
 }

@@ -17,22 +17,22 @@ use mailrook_admin_api::{
 };
 use mailrook_placement::{AccountUsage, AutoBalancer, PlannedAccountMove};
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{AccountRecord, MOVES_PER_COMMAND_MAX, MetaCommand, SETTING_MOVES_PAUSED},
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{AccountRecord, MOVES_PER_COMMAND_MAX, MetaCommand, SETTING_MOVES_PAUSED, meta_query},
 };
-use mailrook_types::{AccountId, ShardId};
+use mailrook_types::{AccountId, Feature, ShardId};
 use tokio::time::Instant;
 
 use super::{
     account_pins::{PlacedBy, RECORDS_AT_ONCE},
-    auto_shards::{SETTING_AUTO_SHARDS, auto_shards_command, shards_wanted},
+    auto_shards::{shards_wanted, stored_auto_shards},
     request_handler::{AdminError, RequestHandler},
 };
 
 /// Interval at which to call [`AutoRebalancer::tick`].
 pub const AUTO_REBALANCE_TICK: Duration = Duration::from_secs(5);
 
-/// Setting that enables automatic rebalancing: the rate limit in bytes per second, in decimal.
+/// Setting with the rate limit in bytes per second, in decimal; 0 turns automatic rebalancing off.
 /// Persisted; must not change.
 const SETTING_RATE: &str = "auto-rebalance-rate";
 /// Setting that describes the last activity, so that `status` can show it on any node. Persisted;
@@ -240,33 +240,34 @@ impl AutoRebalancer {
 pub async fn fetch_auto_rebalance(
     directory: &dyn AccountDirectory,
 ) -> Result<Option<AutoRebalanceStatus>, StoreError> {
-    let rate = directory.text_setting(SETTING_RATE).await?;
-    let rate = rate.and_then(|rate| rate.parse::<u64>().ok());
-    let Some(bytes_per_second) = rate.filter(|rate| *rate > 0) else {
-        return Ok(None);
-    };
-    let activity = directory.text_setting(SETTING_ACTIVITY).await?;
-    Ok(Some(AutoRebalanceStatus {
+    let (settings, rate, adds_shards, activity) = futures::try_join!(
+        directory.read(meta_query::cluster_settings()),
+        stored_rate(directory),
+        stored_auto_shards(directory),
+        directory.text_setting(SETTING_ACTIVITY),
+    )?;
+    let is_default = settings.feature_level >= Feature::CommonDefaults.level();
+    let rate = rate.or(is_default.then_some(AUTO_REBALANCE_BYTES_PER_SECOND));
+    Ok(rate.filter(|rate| *rate > 0).map(|bytes_per_second| AutoRebalanceStatus {
         bytes_per_second,
-        adds_shards: directory.setting(SETTING_AUTO_SHARDS).await?.is_some(),
+        adds_shards: adds_shards.unwrap_or(is_default),
         activity: activity.unwrap_or_else(|| "starting".to_owned()),
     }))
 }
 
-/// Builds the directory commands with which a new site rebalances, and adds shards, by itself.
-pub fn auto_rebalance_founding() -> Vec<MetaCommand> {
-    let mut commands = auto_rebalance_commands(AUTO_REBALANCE_BYTES_PER_SECOND);
-    commands.push(auto_shards_command(true));
-    commands
+/// Reads the rate limit; `None` if nobody has chosen one.
+pub(super) async fn stored_rate(
+    directory: &dyn AccountDirectory,
+) -> Result<Option<u64>, StoreError> {
+    Ok(directory.text_setting(SETTING_RATE).await?.and_then(|rate| rate.parse().ok()))
 }
 
 /// Builds the directory commands that set the rate limit; 0 turns automatic rebalancing off.
 pub(super) fn auto_rebalance_commands(bytes_per_second: u64) -> Vec<MetaCommand> {
     let put = |name: &str, value| MetaCommand::PutSetting { name: name.to_owned(), value };
-    match bytes_per_second {
-        0 => vec![put(SETTING_RATE, None), put(SETTING_ACTIVITY, None)],
-        rate => vec![put(SETTING_RATE, Some(rate.to_string().into_bytes()))],
-    }
+    let mut commands = vec![put(SETTING_RATE, Some(bytes_per_second.to_string().into_bytes()))];
+    commands.extend((bytes_per_second == 0).then(|| put(SETTING_ACTIVITY, None)));
+    commands
 }
 
 /// Returns the cluster status if the cluster is healthy enough to move accounts, or else the reason

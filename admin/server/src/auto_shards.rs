@@ -1,12 +1,18 @@
 //! The number of shards that automatic rebalancing grows a cluster to.
 
 use mailrook_admin_api::ClusterStatus;
-use mailrook_store_api::meta::{MetaCommand, SHARDS_MAX};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{MetaCommand, SHARDS_MAX},
+};
 
 use crate::cluster::{shard_capacity, storage_nodes};
 
 /// Setting that lets automatic rebalancing add shards. Persisted; must not change.
-pub(super) const SETTING_AUTO_SHARDS: &str = "auto-shards";
+const SETTING_ON: &str = "auto-shards";
+/// Setting that forbids it, unless [`SETTING_ON`] exists, whose value 0.5.0 ignores. Persisted; must
+/// not change.
+const SETTING_OFF: &str = "auto-shards-off";
 
 /// Shards per storage node, with which the leaders spread evenly.
 const SHARDS_PER_NODE: usize = 2;
@@ -14,10 +20,22 @@ const SHARDS_PER_NODE: usize = 2;
 /// Limit on a shard's average size: one damaged table means copying the whole shard.
 const AVERAGE_BYTES_MAX: u64 = 250_000_000_000;
 
-/// Builds the directory command that turns the addition of shards on or off.
-pub(super) fn auto_shards_command(is_on: bool) -> MetaCommand {
-    let (name, value) = (SETTING_AUTO_SHARDS.to_owned(), is_on.then(|| b"on".to_vec()));
-    MetaCommand::PutSetting { name, value }
+/// Reads whether shards are added; `None` if nobody has chosen.
+pub(super) async fn stored_auto_shards(
+    directory: &dyn AccountDirectory,
+) -> Result<Option<bool>, StoreError> {
+    let (on, off) =
+        futures::try_join!(directory.setting(SETTING_ON), directory.setting(SETTING_OFF))?;
+    Ok(on.map(|_| true).or(off.map(|_| false)))
+}
+
+/// Builds the directory commands that turn the addition of shards on or off.
+pub(super) fn auto_shards_commands(is_on: bool) -> Vec<MetaCommand> {
+    let put = |name: &str, value| MetaCommand::PutSetting { name: name.to_owned(), value };
+    match is_on {
+        true => vec![put(SETTING_ON, Some(b"on".to_vec()))],
+        false => vec![put(SETTING_OFF, Some(b"off".to_vec())), put(SETTING_ON, None)],
+    }
 }
 
 /// Returns the number of shards to grow to; `None` if there are enough, or no more fit.

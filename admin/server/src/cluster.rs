@@ -20,7 +20,7 @@ use murder_proxy_sessions::ClientDrain;
 
 use super::{
     auto_rebalance::auto_rebalance_commands,
-    auto_shards::auto_shards_command,
+    auto_shards::auto_shards_commands,
     node_name::find_node,
     pair,
     request_handler::{AdminError, AdminResult, ClusterHost, DONE, RequestHandler, no_handler},
@@ -142,7 +142,6 @@ impl RequestHandler {
                 let commands = [
                     copies.map(MetaCommand::SetCopies),
                     heal_after_ms.map(|ms| MetaCommand::SetHealAfter { ms }),
-                    (auto_shards || shards.is_some()).then(|| auto_shards_command(auto_shards)),
                     shards.map(|to| MetaCommand::AddShards { to }),
                     preferred_zone.transpose()?,
                 ];
@@ -150,7 +149,10 @@ impl RequestHandler {
                     forget_replicas(&*self.directory).await?;
                 }
                 let rebalancing = rate.map(auto_rebalance_commands).unwrap_or_default();
-                for command in commands.into_iter().flatten().chain(rebalancing) {
+                let growth =
+                    (auto_shards || shards.is_some()).then(|| auto_shards_commands(auto_shards));
+                let growth = growth.unwrap_or_default().into_iter();
+                for command in growth.chain(commands.into_iter().flatten()).chain(rebalancing) {
                     self.change(command).await?;
                 }
                 if let Some(primary) = primary {

@@ -25,6 +25,7 @@ mod bayes;
 mod browser_sessions;
 mod cluster;
 mod cold;
+mod common_defaults;
 mod delegation;
 mod deleted_mail;
 mod delimiters;
@@ -87,10 +88,9 @@ pub use admin_listener::AdminListener;
 pub use admin_service::{AdminEntryPoint, StartupHost};
 pub use apply::unfinished_apply;
 pub use authenticator::{AdminAuthenticator, ConsoleSignOn};
-pub use auto_rebalance::{
-    AUTO_REBALANCE_TICK, AutoRebalancer, auto_rebalance_founding, fetch_auto_rebalance,
-};
+pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
 pub use cluster::UPGRADE_AFTER_MS;
+pub use common_defaults::{store_opt_outs, upcoming_defaults};
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;
 pub use drafts::Drafts;
@@ -112,8 +112,7 @@ pub use queue::{
     undeliverable_totals,
 };
 pub use quota::{
-    KeptSummary, QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, held_mail_problem,
-    keep_deleted_on_new_site, quota_summary,
+    KeptSummary, QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, held_mail_problem, quota_summary,
 };
 pub use records::{PublicSite, mx_hosts};
 pub use reports::REPORT_COLLECTION_TICK;

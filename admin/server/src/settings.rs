@@ -140,7 +140,6 @@ impl RequestHandler {
             });
         } else if !changes.is_empty() {
             warnings.extend(self.effect_on_queue(&changes).await);
-            warnings.extend(changes.iter().filter_map(return_to_former_default));
             if let Ok(config) = host.source().config(new) {
                 let running = host.running_config();
                 let known = running.warnings();
@@ -216,13 +215,6 @@ impl RequestHandler {
             format!("unless it is held back as a mistake, a sync will change accounts ({counts})")
         })
     }
-}
-
-/// Warns if a value that new sites are founded with is unset.
-fn return_to_former_default(SettingChange { name, new, .. }: &SettingChange) -> Option<String> {
-    let values = SiteSettings::for_new_site();
-    let safe = values.get(name).filter(|_| new.is_none())?;
-    Some(format!("the default of {name} is the one for older sites; new sites have {safe}"))
 }
 
 fn node_info(report: NodeSettingsReport, settings: &SiteSettings) -> NodeSettingsInfo {

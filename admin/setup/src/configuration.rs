@@ -18,6 +18,9 @@ use super::answers::ServiceAddress;
 /// Default port for connections between nodes.
 pub const CLUSTER_PORT: u16 = 7424;
 
+/// Lines that let the first start of a standalone server create its store.
+const STORE_CREATION: &str = "# Setup removes this setting once the store exists.\ncreate = true\n";
+
 /// Settings that may differ from the defaults.
 #[derive(Clone, Debug)]
 pub struct ConfigurationSettings<'a> {
@@ -94,7 +97,7 @@ impl ConfigurationSettings<'_> {
         }
         match self.cluster_listen {
             Some(address) => with_cluster(&text, address),
-            None => text,
+            None => format!("{text}\n[store]\n{STORE_CREATION}"),
         }
     }
 }
@@ -120,13 +123,12 @@ pub fn with_cluster(text: &str, address: &str) -> String {
     with_setting(text, "[cluster]", &setting)
 }
 
-/// Adds `[store] create = false` to the text of a configuration file; `None` if the key is set.
+/// Removes setup's own `store.create` from the text of a configuration file; `None` if it has none.
 pub fn without_store_creation(text: &str) -> Option<String> {
-    let file: toml::Table = toml::from_str(text).ok()?;
-    let setting =
-        "# Refuse to start without the store, whose disk may not be mounted.\ncreate = false\n";
-    let is_set = file.get("store").is_some_and(|store| store.get("create").is_some());
-    (!is_set).then(|| with_setting(text, "[store]", setting))
+    let (before, after) = text.split_once(STORE_CREATION)?;
+    let is_table_empty = after.is_empty() || after.starts_with("\n[");
+    let before = if is_table_empty { before.trim_suffix("\n[store]\n") } else { before };
+    Some(format!("{before}{after}"))
 }
 
 /// Adds lines to the table with this header, creating the table if it is missing.
@@ -302,17 +304,18 @@ mod tests {
     }
 
     #[test]
-    fn store_creation_is_turned_off_unless_the_key_is_set() {
+    fn only_setups_own_store_creation_is_removed() {
         let host = Domain::parse("mail.example.org").unwrap();
         let text = settings(&host, &[]).text();
-        for text in [text.clone(), format!("{text}[store]\nshards = 2\n")] {
+        for (more, has_table) in [("", false), ("\n[log]\n", false), ("shards = 2\n", true)] {
+            let text = format!("{text}{more}");
             assert!(parsed(&text).store.create);
             let amended = without_store_creation(&text).unwrap();
             assert!(!parsed(&amended).store.create, "{amended}");
+            assert_eq!(amended.contains("[store]"), has_table, "{amended}");
             assert_eq!(without_store_creation(&amended), None);
         }
-        let explicit = format!("{text}[store]\ncreate = true\n");
-        assert_eq!(without_store_creation(&explicit), None);
+        assert_eq!(without_store_creation("[store]\ncreate = true\n"), None);
     }
 
     #[test]

@@ -313,7 +313,7 @@ impl Setup<'_> {
             let client = AdminClient::new(&planned.config.admin.socket);
             self.runtime
                 .block_on(temporary_server::wait_until_ready(&client, temporary.as_mut()))?;
-            self.forbid_new_store(&planned.config);
+            self.forbid_new_store();
             if plan::needs_reload(&steps, &machine) {
                 self.reload(&client, machine.starter)?;
             }
@@ -342,13 +342,10 @@ impl Setup<'_> {
         Ok(())
     }
 
-    /// Only a standalone server creates a store when it starts.
-    fn forbid_new_store(&self, config: &Config) {
-        if config.cluster.listen.is_empty()
-            && let Err(error) = steps::forbid_new_store(&self.path)
-        {
+    fn forbid_new_store(&self) {
+        if let Err(error) = steps::forbid_new_store(&self.path) {
             self.output.warn(&format!(
-                "cannot change {} ({error}); set `create = false` in [store] by hand, so that the \
+                "cannot change {} ({error}); remove any `create = true` from [store], so that the \
                  server does not start empty if its disk is not mounted",
                 self.path.display()
             ));

@@ -330,8 +330,8 @@ fn check_data(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), Setu
         {
             refused(format!(
                 "there is no mail store in {data_dir}: is its disk mounted? If the data is lost, \
-                 `mailrook recover` restores a backup. To start empty, remove \
-                 `create = false` from [store] in {}",
+                 `mailrook recover` restores a backup. To start empty, set \
+                 `create = true` in [store] of {} for one start",
                 wanted.path.display()
             ))
         }
@@ -409,7 +409,7 @@ mod tests {
 
     fn config(more: &str) -> Config {
         let text = format!(
-            "hostname = \"mail.example.org\"\nuser = \"mailrook\"\n{more}\n[[tls.certificate]]\nchain = \"a.pem\"\nkey = \"a.key\"\n"
+            "hostname = \"mail.example.org\"\nuser = \"mailrook\"\nstore.create = true\n{more}\n[[tls.certificate]]\nchain = \"a.pem\"\nkey = \"a.key\"\n"
         );
         Config::parse(&text, Path::new(PATH)).unwrap()
     }

@@ -5,15 +5,10 @@ use mailrook_admin_cli::CliError;
 use mailrook_config::{Config, ConfigSource, SiteSettings};
 
 use crate::{
-    PlannedConfiguration, Setup, blocklists, configuration::with_setting, first_account,
-    machine::ServerStarter, plan::FileChange, steps,
+    PlannedConfiguration, Setup, blocklists, machine::ServerStarter, plan::FileChange, steps,
 };
 
 const LISTS: &str = "filter.list";
-const SELF_ENROLMENT: &str = "login.admin_self_enrolment";
-
-/// Administrators of a new site get their second factor from `mailrook admin second-factor`.
-const NO_SELF_ENROLMENT: &str = "admin_self_enrolment = false\n";
 
 impl Setup<'_> {
     /// Adds the chosen settings, and returns the effective configuration. They go to the file if
@@ -29,23 +24,13 @@ impl Setup<'_> {
         let mut site = SiteSettings::from_iter(revealed);
         let source = ConfigSource::load(&self.path)?;
         let (config, own) = (source.config(&site).map_err(refused)?, source.origins());
-        let is_new = self.token.is_none()
-            && self.runtime.block_on(first_account::first_domain(client))?.is_none();
-        let forbids_enrolment = is_new
-            && !config.admin.listen_tls.is_empty()
-            && site.get(SELF_ENROLMENT).is_none()
-            && !own.contains_key(SELF_ENROLMENT);
         let lists = blocklists::missing_tables(&planned.blocklists, &config);
-        if lists.is_empty() && !forbids_enrolment {
+        if lists.is_empty() {
             return Ok(config);
         }
-        let add = |text: &str| match forbids_enrolment {
-            true => with_setting(text, "[login]", NO_SELF_ENROLMENT) + &lists,
-            false => format!("{text}{lists}"),
-        };
         let mut is_stored = false;
-        if lists.is_empty() || !own.contains_key(LISTS) {
-            let changed = extended(&site, &add(""))?;
+        if !own.contains_key(LISTS) {
+            let changed = extended(&site, &lists)?;
             let replace =
                 SettingsRequest::replace(export.revision, changed.iter().collect(), false);
             self.runtime.block_on(client.send(replace))?;
@@ -53,10 +38,8 @@ impl Setup<'_> {
         }
         if !is_stored {
             let mut file = PlannedConfiguration::kept(&self.path, config);
-            self.amend(&mut file, "the site settings", add)?;
+            self.amend(&mut file, "the site settings", |text| format!("{text}{lists}"))?;
             steps::write(&self.path, &file.text, FileChange::Amended).map_err(refused)?;
-        }
-        if !is_stored || forbids_enrolment {
             self.reload(client, starter)?;
         }
         ConfigSource::load(&self.path)?.config(&site).map_err(refused)

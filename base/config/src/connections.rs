@@ -140,7 +140,7 @@ settings! {
         /// in.
         webmail_stay_signed_in: TimeSpan = "30d", span("1h", "400d"), agree(Web);
         /// Lets administrators enrol a second factor in the webmail, with only their password.
-        admin_self_enrolment: bool = true, boolean, agree(Web);
+        admin_self_enrolment: bool = false, boolean, agree(Web);
     }
 }
 

@@ -460,7 +460,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         connections: bounds,
         search: SearchConfig::read(&root.table("search")),
         memory,
-        store: StoreConfig::read(&root.table("store"), budget),
+        store: StoreConfig::read(&root.table("store"), budget, node.secret_file.is_some()),
         cluster: node,
         backup: backup::read(&root.table("backup")),
         cold: ColdConfig::read(&cold),

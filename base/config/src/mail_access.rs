@@ -32,8 +32,8 @@ settings! {
         hidden_capabilities: Vec<HiddenExtension<String>>, string_list(HiddenExtension::parse_imap),
             reloadable, agree(Proxy), example(["NOTIFY", "QRESYNC for Example Mail"]);
         /// Makes `BODY` and `TEXT` [search what people see](../guides/accounts/mail-clients.md): no
-        /// markup, but attached documents, and words in spite of their accents. New sites turn it on.
-        search_visible_text: bool = false, boolean, reloadable, agree(Proxy);
+        /// markup, but attached documents, and words in spite of their accents.
+        search_visible_text: bool = true, boolean, reloadable, agree(Proxy);
         /// Lets users share folders with the groups of their own domain, and with `anyone` in it.
         share_with_groups: bool = false, boolean, reloadable, agree(Proxy);
     }

@@ -36,9 +36,10 @@ settings! {
             example(["hd=example.org"]);
         /// Claim with the user's permanent ID, to which accounts are
         /// [bound](../guides/accounts/single-sign-on.md#subject-binding). If set, every token must
-        /// have it, with the same value in ID tokens and access tokens.
+        /// have it, with the same value in ID tokens and access tokens. Required if both the
+        /// webmail and mail clients use the provider.
         subject_claim: Option<String>, single_line, agree(Clients),
-            default_is("`sub`, bound separately for each kind of token"), example("sub");
+            default_is("`sub`, which access tokens may lack"), example("sub");
         /// Accepts tokens that look like ID tokens, which are normally refused. Dex needs this,
         /// because its access tokens are indistinguishable from ID tokens. Real ID tokens for the
         /// accepted audiences then work too, so use a client ID dedicated to mail clients as the
@@ -321,7 +322,14 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
         TokenVerificationConfig::Introspection(introspection)
     };
     let issuer = keys.issuer.clone()?;
-    Some(OauthConfig::from_keys(keys, issuer, source))
+    let oauth = OauthConfig::from_keys(keys, issuer, source);
+    if oauth.webmail.is_some() && oauth.accepts_tokens() {
+        let why = "the webmail and mail clients must bind an account to the same user; set it to a \
+                   claim that is equal in all of a user's tokens, such as subject_claim = \"sub\", \
+                   or \"oid\" for Entra ID";
+        require(section, "subject_claim", why)?;
+    }
+    Some(oauth)
 }
 
 /// Reads `[oauth.webmail]`; `None` if the table is absent or incomplete.
@@ -572,6 +580,7 @@ mod tests {
             ("[oauth.webmail]", "oauth.webmail.client_id is missing"),
             ("client_id = \"w\"", "move it to [oauth.webmail]"),
             (&format!("scope = \"mail\"\n{WEBMAIL}"), "oauth.audience is missing"),
+            (&format!("audience = [\"mail\"]\n{WEBMAIL}"), "oauth.subject_claim is missing"),
         ] {
             let problems = parse(tables).unwrap_err();
             assert!(problems.contains(said), "{problems}");

@@ -50,12 +50,6 @@ impl SiteSettings {
         SiteSettings::names().binary_search_by(|known| known.as_str().cmp(name)).is_ok()
     }
 
-    /// Values that a new site is founded with. The defaults stay as they are, for existing sites.
-    pub fn for_new_site() -> SiteSettings {
-        let values = [("imap.search_visible_text", "true")];
-        values.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-    }
-
     /// Reads `NAME VALUE` as typed: TOML, a bare string or a comma-separated list. A table takes an
     /// inline table. Values are validated later, with the whole configuration.
     ///

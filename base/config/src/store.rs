@@ -24,11 +24,13 @@ const CLUSTER_PORT: u16 = 7424;
 settings! {
     /// Settings of the store.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-    pub struct StoreConfig(budget: u64) for Plain("store") {
-        /// Creates a store or founds a cluster if `data_dir` is empty. `mailrook setup` sets this
-        /// to `false`, so that the server does not start empty when [its
+    pub struct StoreConfig(budget: u64, has_secret: bool) for Plain("store") {
+        /// Creates a store, or founds or joins a cluster, if `data_dir` is empty. Otherwise the
+        /// server does not start empty, as when [its
         /// disk](../guides/operations/disks.md#a-dedicated-disk) is not mounted.
-        create: bool = true, boolean, reloadable;
+        create: bool, boolean, reloadable,
+            default_is("`false`, unless `cluster.secret_file` is set"), example(true)
+            => |_| has_secret;
         /// Initial number of shards that accounts are spread over. Read only when the data
         /// directory is created; a cluster [adds shards](../guides/cluster/nodes.md#shards) later.
         shards: u64 = 8, number(1, SHARDS_MAX.into()), on_creation;

@@ -305,10 +305,9 @@ fn config_text(
     }
     // A throwaway server may be in a small temporary file system.
     text += &format!(
-        "\n[login]\nplaintext = {}\n\n[store]\ndisk_reserve = \"64MiB\"\n\n[log]\nlevel = \"{level}\"\n",
+        "\n[login]\nplaintext = {}\n\n[store]\ncreate = true\ndisk_reserve = \"64MiB\"\n\n[log]\nlevel = \"{level}\"\n",
         arguments.plaintext
     );
-    text += "\n[imap]\nsearch_visible_text = true\n";
     // A test server must not send mail to the internet.
     text += &match arguments.relay {
         None => "\n[outgoing]\nsend = false\n".to_owned(),

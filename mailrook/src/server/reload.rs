@@ -270,7 +270,7 @@ mod tests {
         // A file cannot have it beside an access key.
         new.backup.s3_instance_role = true;
         new.cold.s3_instance_role = true;
-        new.store.create = false;
+        new.store.create = true;
         new.cluster.may_differ = vec!["hook".to_owned()];
         new.outgoing.wait_for_spf = false;
         new.hostname = mailrook_types::Domain::parse("other.test").unwrap();

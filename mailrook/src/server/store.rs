@@ -20,7 +20,7 @@ use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
     ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions, RestoredPart,
 };
-use mailrook_config::{AutoSize, ByteSize, Config, SiteSettings};
+use mailrook_config::{AutoSize, ByteSize, Config};
 use mailrook_control::{
     AccountMoveMetrics, ControlService, NodeConfig, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, RepairService,
@@ -38,7 +38,7 @@ use mailrook_store_client::{
     state_machine_factory,
 };
 use mailrook_transport::{ClusterNetwork, SingleNodeNetwork, TlsNetwork};
-use mailrook_types::{Feature, NodeRole, ShardId, feature::PREVIOUS_RELEASE};
+use mailrook_types::{NodeRole, ShardId, feature::PREVIOUS_RELEASE};
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::{info, warn};
 
@@ -155,7 +155,9 @@ impl StoreServices {
         if is_missing {
             RestoredPart::check_no_restore(&dir).map_err(|error| error.to_string())?;
         }
-        if is_missing && (config.cluster.listen.is_empty() || !config.store.create) {
+        // A cluster node without a secret cannot create a store, and gets other advice.
+        if is_missing && (config.cluster.listen.is_empty() || config.cluster.secret_file.is_some())
+        {
             check_new(config)?;
         }
         let at_fault =
@@ -185,10 +187,7 @@ impl StoreServices {
         };
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
         if links.as_ref().map_or(Ok(true), |links| is_founder(links, &node))? {
-            found_site(options, &client).await.map_err(with_remedy)?;
-            // Last, because it raises the feature level.
-            let kept = mailrook_admin_server::keep_deleted_on_new_site(&client, levels.highest);
-            kept.await.map_err(with_remedy)?;
+            mailrook_recovery_state::SiteState::found(&client).await.map_err(with_remedy)?;
         }
         let deadline = LOOK_MAX;
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
@@ -442,23 +441,6 @@ fn is_founder(links: &ClusterLinks, node: &Node) -> Result<bool, String> {
     Ok(first_ca.is_some() && voters.is_some_and(|voters| voters == [node.node_id().0]))
 }
 
-/// Stores the safe values in a new directory, except those that the node sets itself, and turns
-/// automatic rebalancing on. A throwaway server keeps the defaults: its mail comes from this machine.
-async fn found_site(options: &StartOptions, client: &StoreClient) -> Result<(), StoreError> {
-    mailrook_recovery_state::SiteState::found(client).await?;
-    if options.keep_root || options.levels.highest < Feature::SiteSettings.level() {
-        return Ok(());
-    }
-    let (mut values, own) = (SiteSettings::for_new_site(), options.source.origins());
-    values.retain(|name| !own.contains_key(name));
-    if StoredSettings::found(client, values).await? {
-        for command in mailrook_admin_server::auto_rebalance_founding() {
-            client.command(command).await?;
-        }
-    }
-    Ok(())
-}
-
 fn with_remedy(error: StoreError) -> String {
     match error {
         StoreError::Full(_) => format!("{error}: free disk space, or lower store.disk_reserve"),
@@ -470,6 +452,9 @@ fn with_remedy(error: StoreError) -> String {
 /// store would know no accounts.
 fn check_new(config: &Config) -> Result<(), String> {
     let data_dir = config.data_dir.display();
+    if config.store.create && !config.cluster.listen.is_empty() {
+        return Ok(());
+    }
     if config.store.create {
         info!(
             %data_dir,
@@ -479,9 +464,8 @@ fn check_new(config: &Config) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "there is no mail store in {data_dir}, and store.create = false forbids creating one: is \
-         its disk mounted? If the data is lost, `mailrook recover` restores a backup. To start \
-         empty, remove that setting"
+        "there is no mail store in {data_dir}: is its disk mounted? If the data is lost, `mailrook \
+         recover` restores a backup. To start empty, set `create = true` in [store] for one start"
     ))
 }
 

@@ -52,7 +52,7 @@ async fn crash_a_job(folder: &Path) {
         "hostname = \"mail.example.test\"\ndata_dir = {:?}\n\
          [listen]\nsmtp = [\"127.0.0.1:0\"]\nsubmission = []\nsubmissions = []\nimap = []\nimaps = []\n\
          pop3 = []\npop3s = []\nmanagesieve = []\nhttp = []\n\
-         [login]\nplaintext = true\n[store]\nshards = 1\ndisk_reserve = \"1MiB\"\n\
+         [login]\nplaintext = true\n[store]\ncreate = true\nshards = 1\ndisk_reserve = \"1MiB\"\n\
          [cluster]\nname = \"n1\"\n[outgoing]\nsend = false\n[dns]\nservers = [\"{}\"]\n",
         folder.join("data"),
         dns.address(),

@@ -77,6 +77,13 @@ impl Node {
         fs::write(&self.config, lines.to_owned() + &text).unwrap();
     }
 
+    /// Removes the configuration's table `[cluster]`, and lets the server create its store.
+    pub fn make_standalone(&self) {
+        let text = fs::read_to_string(&self.config).unwrap();
+        let (text, _) = text.split_once("[cluster]").unwrap();
+        fs::write(&self.config, text.replace("[store]\n", "[store]\ncreate = true\n")).unwrap();
+    }
+
     /// Path of the configuration.
     pub fn config(&self) -> &Path {
         &self.config

@@ -73,7 +73,7 @@ fn acme_certificate_is_obtained_renewed_and_kept_across_restart() {
          [web]\nmail_host = \"imap.example.test\"\n\
          [listen]\nacme = [\"{}\"]\nimaps = [\"127.0.0.1:{imaps}\"]\nsmtp = [\"127.0.0.1:{smtp}\"]\n\
          submission = []\nsubmissions = []\nimap = []\npop3 = []\npop3s = []\nhttp = []\n\
-         [store]\nshards = 2\ndisk_reserve = \"0B\"\n",
+         [store]\ncreate = true\nshards = 2\ndisk_reserve = \"0B\"\n",
         authority.directory, authority.http,
     );
     let config = folder.path().join("m.toml");

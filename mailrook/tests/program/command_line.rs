@@ -166,14 +166,12 @@ fn unknown_argument_exits_with_status_2_in_the_usual_error_format() {
 
 /// A missing store may be on a disk that is not mounted.
 #[test]
-fn missing_store_fails_startup_when_store_create_is_false() {
+fn missing_store_fails_startup() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("m.toml");
     let services = ["smtp", "submission", "submissions", "imap", "imaps", "pop3", "pop3s", "http"];
     let listen: String = services.iter().map(|service| format!("{service} = []\n")).collect();
-    let text = format!(
-        "hostname = \"m.test\"\ndata_dir = \"data\"\n[listen]\n{listen}[store]\ncreate = false\n"
-    );
+    let text = format!("hostname = \"m.test\"\ndata_dir = \"data\"\n[listen]\n{listen}");
     fs::write(&file, text).unwrap();
     let log = File::create(folder.path().join("log")).unwrap();
     let mut command = mailrook(&["serve", "--keep-root", "--config"]);

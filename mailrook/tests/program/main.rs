@@ -21,6 +21,7 @@ mod cluster_maintenance;
 mod cold_tier;
 mod command_line;
 mod compliance;
+mod defaults;
 mod delegation;
 mod deliverability;
 mod deploy;

@@ -317,9 +317,7 @@ fn expect_level_16(site: &Site) {
 /// Starts a standalone server whose latest mail is in no snapshot.
 fn start_standalone() -> Site {
     let machines = Machines::new(1);
-    let path = machines.nodes[0].config();
-    let config = fs::read_to_string(path).unwrap();
-    fs::write(path, config.split_once("[cluster]").unwrap().0).unwrap();
+    machines.nodes[0].make_standalone();
     let mut site = Site::start(machines, 1);
     site.change();
     site.deliver("late");

@@ -78,9 +78,7 @@ fn no_store_is_created_beside_a_restore() {
         };
         check(&["cluster", "init"]);
         check(&["serve"]);
-        let config = fs::read_to_string(node.config()).unwrap();
-        let (standalone, _) = config.split_once("[cluster]").unwrap();
-        fs::write(node.config(), standalone).unwrap();
+        node.make_standalone();
         check(&["serve"]);
     }
 }

@@ -25,7 +25,7 @@ fn write_config(folder: &Path, more: &str) -> (std::path::PathBuf, HeldPorts) {
     let port = held.base;
     let text = format!(
         "hostname = \"m.test\"\ndata_dir = \"data\"\n{more}\n[listen]\nsmtp = [\"127.0.0.1:{port}\"]\nsubmission = []\n\
-         submissions = []\nimap = []\nimaps = []\npop3 = []\npop3s = []\nhttp = []\n[store]\nshards = 2\ndisk_reserve = \"0B\"\n"
+         submissions = []\nimap = []\nimaps = []\npop3 = []\npop3s = []\nhttp = []\n[store]\ncreate = true\nshards = 2\ndisk_reserve = \"0B\"\n"
     );
     let file = folder.join("m.toml");
     fs::write(&file, text).unwrap();
@@ -290,7 +290,7 @@ fn a_taken_managesieve_port_does_not_stop_the_server() {
     let config = folder.path().join("m.toml");
     let text = format!(
         "hostname = \"m.test\"\ndata_dir = \"data\"\n[[tls.certificate]]\nchain = {:?}\nkey = {:?}\n\
-         [dns]\nservers = [\"127.0.0.1\"]\n[store]\nshards = 2\ndisk_reserve = \"0B\"\n",
+         [dns]\nservers = [\"127.0.0.1\"]\n[store]\ncreate = true\nshards = 2\ndisk_reserve = \"0B\"\n",
         files.chain, files.key
     );
     fs::write(&config, text).unwrap();

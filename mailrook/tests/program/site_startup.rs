@@ -1,4 +1,4 @@
-//! Site settings at a node's start: founding, a stored value that prevents the start, and a restore.
+//! Site settings at a node's start: a stored value that prevents the start, and a restore.
 
 use std::fs;
 
@@ -36,7 +36,7 @@ fn restored_site_starts_with_its_settings_once_it_has_their_files() {
     set("smtp.client_connections_max", "1");
     let status = old.run(&["status"]).1;
     assert!(status.contains("n1 needs a restart to apply the site settings"), "{status}");
-    old.done(&["config", "unset", "--yes", "imap.search_visible_text"]);
+    old.done(&["config", "set", "--yes", "imap.search_visible_text", "false"]);
     old.done(&["backup", "key", &key]);
     old.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
     old.kill();
@@ -50,7 +50,7 @@ fn restored_site_starts_with_its_settings_once_it_has_their_files() {
 
     fs::write(&secret, "password").unwrap();
     start(new);
-    assert!(shows(new, "search_visible_text = false"), "a restore is no founding");
+    assert!(shows(new, "search_visible_text = false"));
     let (_first, greeting) = Session::open(new.port("smtp"));
     assert!(greeting.starts_with("220 "), "{greeting}");
     let (_, refusal) = Session::open(new.port("smtp"));

@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 /// Time for which a sign counts; even a small site gets a few messages a day.
 const WINDOW: Duration = Duration::from_secs(86_400);
+/// Time for which a local client's filtered mail counts; a queue retries more often.
+const LOOPBACK_WINDOW: Duration = Duration::from_secs(3_600);
 /// Number of transactions, and of HELO names, that is more than a manual test.
 const SAMPLES_MIN: usize = 3;
 /// Maximum number of addresses; the one that has been silent longest makes room.
@@ -25,6 +27,7 @@ pub struct ForwarderWatch(Mutex<Sources>);
 struct Sources {
     last_public: Option<Instant>,
     private: BTreeMap<IpAddr, Source>,
+    filtered_loopback: Option<(IpAddr, Instant)>,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +53,17 @@ impl ForwarderWatch {
             private.retain(|_, source| source.last != oldest);
         }
         private.entry(ip).or_default().record(hello, now);
+    }
+
+    /// Records that the filter has deferred an unlisted loopback client's mail, or called it spam.
+    pub(crate) fn record_filtered_loopback(&self, ip: IpAddr) {
+        self.0.lock().filtered_loopback = Some((ip, Instant::now()));
+    }
+
+    /// Returns the unlisted loopback client whose mail the filter has stopped in the last hour.
+    pub fn filtered_loopback(&self) -> Option<IpAddr> {
+        let (ip, time) = self.0.lock().filtered_loopback?;
+        (time.elapsed() < LOOPBACK_WINDOW).then_some(ip)
     }
 
     /// Returns the addresses that seem to be forwarders, given this host's default gateways.

@@ -2,6 +2,9 @@
 //!
 //! The guard fails open: a step that panics or times out ends the filter's session, and the
 //! connection's messages are delivered with a marker header. Each such failure is counted.
+//!
+//! Mail from a loopback client without an entry is deferred instead of rejected. That client is
+//! probably a gateway that has accepted the mail, and would bounce it for failing SPF.
 
 use std::{
     net::IpAddr,
@@ -17,7 +20,7 @@ use mailrook_hooks::smtp_filter::{
     SmtpConnectionInfo, SmtpFilter,
 };
 use mailrook_mailauth::remove_fields;
-use mailrook_smtp_proto::{MailCommand, SmtpServiceKind};
+use mailrook_smtp_proto::{MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -149,7 +152,8 @@ impl GuardedFilterSession {
             visit.on_connect().await
         };
         let said = run_guarded(self.step_timeout, step).await;
-        self.take_result(said).unwrap_or(Ok(()))
+        let result = self.take_result(said).unwrap_or(Ok(()));
+        result.map_err(|reply| self.defer_if_loopback(reply, ReplyCode::ServiceNotAvailable421))
     }
 
     /// Calls [`FilterSession::on_early_talk`].
@@ -158,7 +162,8 @@ impl GuardedFilterSession {
             return Ok(());
         };
         let said = run_guarded(self.step_timeout, async { visit.on_early_talk(moment) }).await;
-        self.take_result(said).unwrap_or(Ok(()))
+        let result = self.take_result(said).unwrap_or(Ok(()));
+        result.map_err(|reply| self.defer_if_loopback(reply, ReplyCode::ServiceNotAvailable421))
     }
 
     /// Calls [`FilterSession::on_hello`].
@@ -167,7 +172,8 @@ impl GuardedFilterSession {
             return Ok(());
         };
         let said = run_guarded(self.step_timeout, async { visit.on_hello(hello).await }).await;
-        self.take_result(said).unwrap_or(Ok(()))
+        let result = self.take_result(said).unwrap_or(Ok(()));
+        result.map_err(|reply| self.defer_if_loopback(reply, ReplyCode::LocalError451))
     }
 
     /// Calls [`FilterSession::on_mail`].
@@ -180,7 +186,8 @@ impl GuardedFilterSession {
             return Ok(());
         };
         let said = run_guarded(self.step_timeout, async { visit.on_mail(mail, user).await }).await;
-        self.take_result(said).unwrap_or(Ok(()))
+        let result = self.take_result(said).unwrap_or(Ok(()));
+        result.map_err(|reply| self.defer_if_loopback(reply, ReplyCode::LocalError451))
     }
 
     /// Calls [`FilterSession::on_rcpt`].
@@ -189,7 +196,8 @@ impl GuardedFilterSession {
             return Ok(());
         };
         let said = run_guarded(self.step_timeout, async { visit.on_rcpt(rcpt).await }).await;
-        self.take_result(said).unwrap_or(Ok(()))
+        let result = self.take_result(said).unwrap_or(Ok(()));
+        result.map_err(|reply| self.defer_if_loopback(reply, ReplyCode::LocalError451))
     }
 
     /// Calls [`FilterSession::is_sender_authorized`]. False without a working filter, and for a
@@ -244,18 +252,19 @@ impl GuardedFilterSession {
                 self.take_result(said)
             }
         };
-        said.unwrap_or_else(|| {
-            let mark = format!("{STATUS_FIELD}: Unknown, not scored because the filter failed\r\n");
-            // Scripts and clients would mistake the sender's verdict for ours.
-            let cleaned = remove_fields(&octets, |field| {
-                field.has_name("X-Spam-Flag") || field.has_name(STATUS_FIELD)
-            });
-            MessageVerdict::Deliver(DeliveryInstructions {
-                header_fields: mark.into_bytes(),
-                replacement: cleaned.map(Into::into),
-                authentication: SenderAuthentication::Unavailable,
-                ..DeliveryInstructions::default()
-            })
+        if let Some(verdict) = said {
+            return self.soften_verdict(verdict);
+        }
+        let mark = format!("{STATUS_FIELD}: Unknown, not scored because the filter failed\r\n");
+        // Scripts and clients would mistake the sender's verdict for ours.
+        let cleaned = remove_fields(&octets, |field| {
+            field.has_name("X-Spam-Flag") || field.has_name(STATUS_FIELD)
+        });
+        MessageVerdict::Deliver(DeliveryInstructions {
+            header_fields: mark.into_bytes(),
+            replacement: cleaned.map(Into::into),
+            authentication: SenderAuthentication::Unavailable,
+            ..DeliveryInstructions::default()
         })
     }
 
@@ -265,6 +274,39 @@ impl GuardedFilterSession {
             && catch_unwind(AssertUnwindSafe(|| visit.on_reset())).is_err()
         {
             self.fail(&FilterFailure::Panicked);
+        }
+    }
+
+    /// Address of an inbound client on loopback that no `[[smtp_client]]` lists.
+    fn unlisted_loopback(&self) -> Option<IpAddr> {
+        let ip = self.inbound_client.filter(IpAddr::is_loopback)?;
+        self.shared.settings.client_by_address(Some(ip)).is_none().then_some(ip)
+    }
+
+    /// Gives a rejection of an unlisted loopback client the temporary `code`.
+    fn defer_if_loopback(&self, reply: SmtpReply, code: ReplyCode) -> SmtpReply {
+        let Some(ip) = self.unlisted_loopback() else {
+            return reply;
+        };
+        self.shared.forwarders.record_filtered_loopback(ip);
+        if reply.code.is_temporary() { reply } else { SmtpReply { code, ..reply } }
+    }
+
+    /// Defers what the verdict on an unlisted loopback client's message would reject.
+    fn soften_verdict(&self, verdict: MessageVerdict) -> MessageVerdict {
+        let defer = |reply| self.defer_if_loopback(reply, ReplyCode::LocalError451);
+        match verdict {
+            MessageVerdict::Refuse(reply) => MessageVerdict::Refuse(defer(reply)),
+            MessageVerdict::Deliver(mut instructions) => {
+                instructions.forwarding_refusal = instructions.forwarding_refusal.map(defer);
+                if (instructions.is_junk_for_all || !instructions.junk_accounts.is_empty())
+                    && let Some(ip) = self.unlisted_loopback()
+                {
+                    self.shared.forwarders.record_filtered_loopback(ip);
+                }
+                MessageVerdict::Deliver(instructions)
+            }
+            discard @ MessageVerdict::Discard(_) => discard,
         }
     }
 

@@ -235,7 +235,7 @@ impl Site {
              submission = []\nsubmissions = []\nimaps = []\npop3 = []\npop3s = []\n\
              [login]\nplaintext = true\n\
              [dns]\nservers = [\"{dns}\"]\ndnssec = \"off\"\n\
-             [store]\nshards = 2\ndisk_reserve = \"1MiB\"\n\
+             [store]\ncreate = true\nshards = 2\ndisk_reserve = \"1MiB\"\n\
              [backup]\nto = {repository:?}\nrecipients = [{recipient:?}]\n\
              [cluster]\nname = \"n{node}\"\nlisten = [{cluster}]\n",
             data = self.path(&format!("n{node}")),

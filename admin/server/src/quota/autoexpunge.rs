@@ -70,9 +70,14 @@ impl ExpiryRules {
 
 impl RequestHandler {
     pub(super) async fn list_autoexpunge(&self) -> Result<QuotaReply, AdminError> {
-        let records = policies::list::<Autoexpunge>(&*self.directory, None).await?;
+        let mut rules = ExpiryRules::new(policies::list(&*self.directory, None).await?).0;
+        let site = rules.remove(&PolicySubject::Site).unwrap_or_default();
+        let site = site.or(Autoexpunge::built_in(&*self.directory).await?);
+        if site != Autoexpunge::default() {
+            rules.insert(PolicySubject::Site, site);
+        }
         let reads: Vec<_> =
-            (records.into_iter()).map(|stored| self.describe_autoexpunge(stored)).collect();
+            rules.into_iter().map(|(owner, ages)| self.describe_autoexpunge(owner, ages)).collect();
         let found: Vec<_> = (stream::iter(reads).buffered(CONCURRENCY).try_collect()).await?;
         let mut settings: Vec<AutoexpungeInfo> = found.into_iter().flatten().collect();
         settings.sort_by(|a, b| (&a.account, &a.domain).cmp(&(&b.account, &b.domain)));
@@ -81,13 +86,14 @@ impl RequestHandler {
 
     async fn describe_autoexpunge(
         &self,
-        stored: Stored<Autoexpunge>,
+        owner: PolicySubject,
+        ages: Autoexpunge,
     ) -> Result<Option<AutoexpungeInfo>, AdminError> {
-        Ok(match stored.key.owner {
-            PolicySubject::Site => Some(describe(None, None, stored.value)),
-            PolicySubject::Domain(domain) => Some(describe(Some(domain), None, stored.value)),
+        Ok(match owner {
+            PolicySubject::Site => Some(describe(None, None, ages)),
+            PolicySubject::Domain(domain) => Some(describe(Some(domain), None, ages)),
             PolicySubject::Account(id) => (self.directory.account_by_id(id).await?)
-                .map(|record| describe(None, Some(record.address), stored.value)),
+                .map(|record| describe(None, Some(record.address), ages)),
             PolicySubject::Alias(_) => None,
         })
     }
@@ -106,7 +112,7 @@ impl RequestHandler {
         }
         let is_site = owner == PolicySubject::Site;
         let keep_deleted_days = match keep_deleted_days {
-            Some(LimitSetting::Unlimited) if !is_site => Some(LimitSetting::Value(0)),
+            Some(LimitSetting::Unlimited) => Some(LimitSetting::Value(0)),
             setting => setting,
         };
         let edit = move |old: Autoexpunge| Autoexpunge {
@@ -115,7 +121,10 @@ impl RequestHandler {
             other_days: edited(old.other_days, other_days, is_site),
             keep_deleted_days: edited(old.keep_deleted_days, keep_deleted_days, is_site),
         };
-        let (value, changed) = self.edit_limits(owner, edit).await?;
+        let (mut value, changed) = self.edit_limits(owner, edit).await?;
+        if is_site {
+            value = value.or(Autoexpunge::built_in(&*self.directory).await?);
+        }
         if let (Some(record), Some(_)) = (&record, keep_deleted_days) {
             self.follow_retention(record).await?;
         }

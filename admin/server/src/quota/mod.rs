@@ -25,8 +25,7 @@ use mailrook_types::{Domain, Timestamp};
 
 pub(crate) use kept_summary::hide_legal_holds;
 pub use kept_summary::{KeptSummary, held_mail_problem};
-pub use kept_use::keep_deleted_on_new_site;
-pub(crate) use kept_use::note_kept_mail;
+pub(crate) use kept_use::{has_used_kept_mail, note_kept_mail};
 pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub(crate) use usage::{PAGE_ACCOUNTS, ShardTask, run_on_shards};
 

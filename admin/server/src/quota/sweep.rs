@@ -220,7 +220,8 @@ impl QuotaSweeper {
         let page = admin.quota_page(range).await?;
         let rules = self.rules.get(&*admin.directory).await?;
         let legal_holds = self.legal_holds.get(&*admin.directory).await?;
-        let clock = match rules.is_empty() {
+        let built_in = Autoexpunge::built_in(&*admin.directory).await?;
+        let clock = match rules.is_empty() && built_in == Autoexpunge::default() {
             true => ExpiryClock::stop(&*admin.tables).await.map(|()| None)?,
             false => Some(ExpiryClock::advance(&*admin.tables, now).await?),
         };
@@ -248,7 +249,7 @@ impl QuotaSweeper {
                 page: &conditions,
                 record,
                 limit: (has_own || ever_had_defaults).then(|| page.defaults.limit(record)),
-                policy: RetentionPolicy { ages: rules.ages(record), has_legal_hold },
+                policy: RetentionPolicy { ages: rules.ages(record).or(built_in), has_legal_hold },
                 used_percent: None,
                 kept: RetentionState::default(),
                 oldest: None,

@@ -35,7 +35,10 @@ struct Site {
 
 impl Site {
     async fn new() -> Site {
-        let store = MemoryCluster::new();
+        Site::on(MemoryCluster::new()).await
+    }
+
+    async fn on(store: MemoryCluster) -> Site {
         let admin = RequestHandler {
             sieve: sieve_store(&store),
             directory: Arc::new(store.clone()),

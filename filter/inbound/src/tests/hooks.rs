@@ -96,6 +96,21 @@ async fn a_milter_refuses_or_wants_it_in_quarantine() {
 }
 
 #[tokio::test]
+async fn unlisted_loopback_client_is_deferred_instead_of_rejected() {
+    let mut rig = Rig::new().await;
+    let entry = "[[smtp_client]]\npreset = 'gateway'\nnetworks = ['127.0.0.1']";
+    for (clients, client, code) in
+        [("", "127.0.0.1:1", 451), ("", "[::1]:1", 451), (entry, "127.0.0.1:1", 550)]
+    {
+        rig.clients = clients.into();
+        let refusal = milter(&[(b'y', b"550 5.7.1 a virus\0")]).await;
+        let front = rig.front_hooked(vec![refusal], |settings| settings.enabled = false);
+        let reply = front.send(client, "a@good.test", LETTER).await;
+        assert_eq!(reply.trim_end(), format!("{code} {}.7.1 a virus", code / 100));
+    }
+}
+
+#[tokio::test]
 async fn a_milter_says_who_gets_it_and_who_sent_it() {
     let rig = Rig::new().await;
     let answers: Answers = &[

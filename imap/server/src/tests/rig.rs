@@ -152,6 +152,8 @@ impl Rig {
         settings.imap.idle_timeout.0 = Duration::from_secs(31 * 60);
         // Every read reaches the store, unless a test enables the cache.
         settings.imap.body_cache.0 = 0;
+        // Searches match the raw text, unless a test is about the visible text.
+        settings.imap.search_visible_text = false;
         adjust(&mut settings);
         let (store, directory) = (Arc::new(twin.clone()), Arc::new(twin.clone()));
         let working = BlockingPool::new(2, 1000);

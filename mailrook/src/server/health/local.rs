@@ -6,9 +6,9 @@ use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
     LoginSettings, catch_ups, certificate_infos, cluster_secret_problem, default_gateways,
     failed_orders, failing_catch_up, foreign_cluster_problems, forwarder_problem, garbage_problems,
-    job_problem, latency_problem, link_problems, logged_error_problem, memory_problems,
-    missing_ldap_users, node_memory, refused_ldap_users, repair_problem, reverse_proxy_problem,
-    seed_problem, stalled_maintenance, standby_problem,
+    job_problem, latency_problem, link_problems, logged_error_problem, loopback_client_problem,
+    memory_problems, missing_ldap_users, node_memory, refused_ldap_users, repair_problem,
+    reverse_proxy_problem, seed_problem, stalled_maintenance, standby_problem,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, PausedProvider, RelayDenial};
@@ -112,6 +112,8 @@ impl RunningServer {
         let front = self.acceptors.front();
         let suspects = front.forwarders().suspects(&default_gateways());
         problems.extend(forwarder_problem(&self.config.read(), &suspects));
+        let loopback = front.forwarders().filtered_loopback();
+        problems.extend(loopback.and_then(|ip| loopback_client_problem(&self.config.read(), ip)));
         let proxy = PROXY_WATCH.suspect();
         problems.extend(proxy.map(|proxy| reverse_proxy_problem(&self.config.read(), &proxy)));
         problems.extend(self.spf_standby.as_ref().and_then(|standby| standby.problem(host)));

@@ -64,9 +64,7 @@ impl Site {
 fn rollback_starts_a_timeline_and_keeps_both_histories() {
     let mut machines = Machines::new(1);
     let node = &mut machines.nodes[0];
-    let config = fs::read_to_string(node.config()).unwrap();
-    let standalone = config.split_once("[cluster]").unwrap().0;
-    fs::write(node.config(), standalone).unwrap();
+    node.make_standalone();
     node.serve();
     node.until_ready();
     check_rollback(Site::fill(machines));

@@ -20,7 +20,7 @@ dns.dnssec = "off"
 listen.smtp = ["{MAILROOK}:25", "127.0.0.1:25"]
 listen.pop3 = []
 tls.certificate = [{{ chain = "/run/chain.pem", key = "/run/key.pem" }}]
-store = {{ shards = 1, disk_reserve = "0B" }}
+store = {{ create = true, shards = 1, disk_reserve = "0B" }}
 [[outgoing.route]]
 domain = "*"
 host = "{PROVIDER}"

@@ -10,13 +10,13 @@ pub mod expiry_clock;
 use std::time::Duration;
 
 use crate::quota::finite;
-use futures::future::{try_join, try_join_all};
-use mailrook_meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject};
+use futures::future::{try_join_all, try_join3};
+use mailrook_meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject, meta_query};
 use mailrook_recovery_state::has_unmerged_history;
 use mailrook_shard::{CommandRefusal, Retention, RetentionState, retention_call};
 use mailrook_shared_state::policies::{self as policies, Policy};
-use mailrook_store_api::{AccountDirectory, Mailstore, MailstoreCalls, StoreError};
-use mailrook_types::AccountId;
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, Mailstore, MailstoreCalls, StoreError};
+use mailrook_types::{AccountId, Feature};
 use serde::{Deserialize, Serialize};
 
 /// Maximum attempts at setting a retention that others are setting too.
@@ -47,6 +47,20 @@ impl Policy for Autoexpunge {
 }
 
 impl Autoexpunge {
+    /// Default time for which deleted mail is kept, as in Exchange Online.
+    pub const KEEP_DELETED_DAYS: u64 = 14;
+
+    /// Returns the ages that the site inherits, which depend on its feature level.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn built_in(directory: &dyn AccountDirectory) -> Result<Autoexpunge, StoreError> {
+        let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
+        let keep_deleted_days =
+            (level >= Feature::CommonDefaults.level()).then_some(Self::KEEP_DELETED_DAYS);
+        Ok(Autoexpunge { keep_deleted_days, ..Autoexpunge::default() })
+    }
+
     /// Fills the unset ages from the next level.
     #[must_use]
     pub fn or(self, inherited: Autoexpunge) -> Autoexpunge {
@@ -84,7 +98,7 @@ impl Policy for LegalHold {
 /// Settings that apply to one account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetentionPolicy {
-    /// Its own ages, completed by those of its domain and of the site.
+    /// Its own ages, completed by those of its domain, of the site, and the built-in ones.
     pub ages: Autoexpunge,
     /// True if the account or its domain is under a legal hold.
     pub has_legal_hold: bool,
@@ -109,13 +123,14 @@ impl RetentionPolicy {
         directory: &dyn AccountDirectory,
         record: &AccountRecord,
     ) -> Result<RetentionPolicy, StoreError> {
-        let (ages, holds) = try_join(
+        let (ages, built_in, holds) = try_join3(
             read_levels::<Autoexpunge>(directory, record),
+            Autoexpunge::built_in(directory),
             read_levels::<LegalHold>(directory, record),
         )
         .await?;
         Ok(RetentionPolicy {
-            ages: ages.into_iter().fold(Autoexpunge::default(), Autoexpunge::or),
+            ages: ages.into_iter().fold(Autoexpunge::default(), Autoexpunge::or).or(built_in),
             has_legal_hold: !holds.is_empty(),
         })
     }

@@ -6,7 +6,7 @@ use mailrook_admin_api::{
     ServerStatus,
 };
 use mailrook_admin_host::SessionHost;
-use mailrook_limits::retention::{Autoexpunge, LegalHold};
+use mailrook_limits::retention::LegalHold;
 use mailrook_recovery_state::AbandonedHistory;
 use mailrook_sender::DsnGenerator;
 use mailrook_store_api::{
@@ -18,8 +18,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
-    ClusterHost, ExaminationInput, PublicSite, ServerHost, held_mail_problem,
-    keep_deleted_on_new_site, tests::status,
+    ClusterHost, ExaminationInput, PublicSite, ServerHost, held_mail_problem, tests::status,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -199,25 +198,33 @@ async fn settings_reach_the_shards_and_none_ends_all_kept_mail() {
 }
 
 #[tokio::test]
-async fn only_a_new_site_keeps_deleted_mail_by_default() {
-    for (before, highest, days) in
-        [(1, 16, Some(14)), (1, 15, None), (15, 16, None), (16, 16, None)]
-    {
-        let store = MemoryCluster::with_directory_at(before);
-        let key = PolicyKey::of(PolicyKind::AUTOEXPUNGE, PolicySubject::Site);
-        // The second start follows the administrator's choice of "none".
-        for expected in [days, None] {
-            keep_deleted_on_new_site(&store, highest).await.unwrap();
-            let stored = policies::get::<Autoexpunge>(&store, key.clone()).await.unwrap();
-            assert_eq!(stored.and_then(|stored| stored.value.keep_deleted_days), expected);
-            policies::change(&store, vec![policies::delete(key.clone())]).await.unwrap().unwrap();
-        }
+async fn deleted_mail_is_kept_for_14_days_unless_the_site_opts_out() {
+    let mut site = Site::new().await;
+    let shown = async |site: &Site| {
+        let listed = site.quota("autoexpunge-list", json!({})).await;
+        listed["quota_reply"]["autoexpunge"][0]["keep_deleted_days"].clone()
+    };
+    assert_eq!(shown(&site).await, 14);
+    site.run_hours(1).await;
+    site.delete(ANN, "Sent", 1).await;
+    for (days, kept) in [(13, 1), (2, 0)] {
+        site.run_hours(days * 24).await;
+        assert_eq!(site.kept_counts().await, [kept, 0]);
+    }
+    for (choice, days, kept) in [("none", json!("none"), 0), ("default", json!(14), 1)] {
+        site.set("autoexpunge-set", json!({"keep_deleted_days": choice})).await;
+        assert_eq!(shown(&site).await, days);
+        site.run_hours(1).await;
+        site.delete(ANN, "Sent", 1).await;
+        assert_eq!(site.kept_counts().await, [kept, 0]);
     }
 }
 
 #[tokio::test]
 async fn ordinary_pass_reads_each_account_once_and_only_if_mail_was_ever_kept() {
-    for (mut site, reads) in [(Site::new().await, 0), (Site::keeping(1).await, 2)] {
+    for (mut site, reads) in
+        [(Site::on(MemoryCluster::with_directory_at(16)).await, 0), (Site::keeping(1).await, 2)]
+    {
         site.delete(ANN, "Sent", 1).await;
         let mut sweeper = QuotaSweeper::default();
         site.run_minutes(&mut sweeper, 1).await;
