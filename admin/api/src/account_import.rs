@@ -71,6 +71,21 @@ pub enum ImportResult {
     Failed,
 }
 
+/// Item of a file of accounts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AccountFileRow {
+    pub line: u64,
+    /// Address or domain, if the row has a valid one.
+    pub address: Option<String>,
+    /// Account to import; `None` if the row has an outcome.
+    pub account: Option<ImportedAccount>,
+    /// Reason why the row is skipped or has failed.
+    pub outcome: Option<ImportOutcome>,
+    /// True if the account is disabled because it had `allow_nets`.
+    pub restricted: bool,
+}
+
 impl ImportedAccount {
     /// Creates an account to import that has only an address.
     pub fn new(address: Address) -> ImportedAccount {

@@ -9,24 +9,25 @@ use mailrook_types::{Address, Domain, TrainingLabel};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    AccountInfo, AccountLocation, AccountLockout, AccountMoveInfo, AccountMoveRequest,
-    AccountMoveTarget, AccountSieveInfo, AccountSyncReply, AccountSyncRequest, AccountUsage,
-    AccountWithUsage, AdministratorReply, AdministratorRequest, AliasInfo, AppPasswordInfo,
-    ApplyPlan, BackendChange, BackendInfo, BackendProbe, BackupDestination, BackupPruned,
-    BackupRun, BayesClassification, BayesStatistics, BayesTrainingMessage, ClusterNodeStatus,
-    ColdStatus, Declaration, DelegationReply, DelegationRequest, DkimKey, DkimKeyKind,
-    DkimRotationReply, DkimRotationRequest, DnsCheck, DnsRecord, DomainInfo, ErasureReport,
-    Finding, FolderRestoreReply, FolderRestoreRequest, HistoryRange, HostingReply, HostingRequest,
-    ImportOutcome, ImportedAccount, JournalReply, JournalRequest, LifecycleReply, LifecycleRequest,
-    MailboxInfo, MailboxShare, MessageReply, MessageRequest, MetricHistory, MigrationAccount,
-    MigrationAction, MigrationCheck, MigrationInfo, MigrationOutcome, NamespaceReply,
-    NamespaceRequest, Overview, PasswordInfo, PasswordScope, Permission, QueueAction,
-    QueueAddressFilter, QueueCursor, QueueFilter, QueueOverview, QueuePage, QueuedJobName,
-    QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedSubject, QuotaReply, QuotaRequest,
-    ReportReply, ReportRequest, RestoreReply, RestoreStep, RuleReply, RuleRequest, ScriptOwner,
-    Secret, SendingReply, SendingRequest, ServerHealth, ServerStatus, SessionDetail, SessionPage,
-    SessionProtocol, SessionsEnded, ShardLoad, ShardVerification, ShareGrantee, SieveScriptInfo,
-    SsoBindingInfo, Target, TraceReply, TraceRequest, UnreachedNode, UnreachedShard, VacationInfo,
+    AccountFileRow, AccountInfo, AccountLocation, AccountLockout, AccountMoveInfo,
+    AccountMoveRequest, AccountMoveTarget, AccountSieveInfo, AccountSyncReply, AccountSyncRequest,
+    AccountUsage, AccountWithUsage, AdministratorReply, AdministratorRequest, AliasInfo,
+    AppPasswordInfo, ApplyPlan, BackendChange, BackendInfo, BackendProbe, BackupDestination,
+    BackupPruned, BackupRun, BayesClassification, BayesStatistics, BayesTrainingMessage,
+    ClusterNodeStatus, ColdStatus, Declaration, DelegationReply, DelegationRequest, DkimKey,
+    DkimKeyKind, DkimRotationReply, DkimRotationRequest, DnsCheck, DnsRecord, DomainInfo,
+    ErasureReport, Finding, FolderRestoreReply, FolderRestoreRequest, HistoryRange, HostingReply,
+    HostingRequest, ImportOutcome, ImportedAccount, JournalReply, JournalRequest, LifecycleReply,
+    LifecycleRequest, MailboxInfo, MailboxShare, MessageReply, MessageRequest, MetricHistory,
+    MigrationAccount, MigrationAction, MigrationCheck, MigrationInfo, MigrationOutcome,
+    NamespaceReply, NamespaceRequest, Overview, PasswordInfo, PasswordScope, Permission,
+    QueueAction, QueueAddressFilter, QueueCursor, QueueFilter, QueueOverview, QueuePage,
+    QueuedJobName, QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedSubject, QuotaReply,
+    QuotaRequest, ReportReply, ReportRequest, RestoreReply, RestoreStep, RuleReply, RuleRequest,
+    ScriptOwner, Secret, SendingReply, SendingRequest, ServerHealth, ServerStatus, SessionDetail,
+    SessionPage, SessionProtocol, SessionsEnded, ShardLoad, ShardVerification, ShareGrantee,
+    SieveScriptInfo, SsoBindingInfo, Target, TraceReply, TraceRequest, UnreachedNode,
+    UnreachedShard, VacationInfo,
     audit::{describe_quota, describe_rate, some},
     operation::operations,
 };
@@ -395,6 +396,27 @@ operations! {
             };
             argument_permission: (accounts.iter().any(|new| new.backend.is_some()))
                 .then_some((Permission::Site, "importing accounts of a back end"));
+        }
+
+        /// Parses a file as `mailrook account import` does, and returns its accounts for
+        /// `account-import`. Takes up to 10,000 rows, and changes nothing.
+        AccountFileRead {
+            /// Content of the file, in Base64.
+            file: Secret,
+            /// Encoding of a file without a byte order mark; UTF-8 by default.
+            #[serde(default)]
+            encoding: Option<String>,
+            /// True if a password without a scheme is plaintext.
+            #[serde(default)]
+            plaintext: bool,
+        } => {
+            operation: read "account-file-read" in Accounts;
+            call: account_file_read -> Vec<AccountFileRow>;
+            reply: AccountFile { file_rows, .. } => file_rows;
+            permission: Manage;
+            targets: [];
+            audit: false;
+            subject: None;
         }
 
         /// Copies the directory into a draft for a dry run. The draft is in this node's memory,
@@ -2050,6 +2072,8 @@ pub enum AdminReply {
     ApplyPlan { apply_plan: ApplyPlan },
     /// Results of an import, one per account.
     AccountsImported { imported_accounts: Vec<ImportOutcome> },
+    /// Items of a file of accounts, and the names of the columns that are not imported.
+    AccountFile { file_rows: Vec<AccountFileRow>, ignored_columns: Vec<String> },
     /// ID of a new draft.
     Draft { draft: String },
     /// Domains.

@@ -79,7 +79,8 @@ pub use account::{
     SsoBindingInfo,
 };
 pub use account_import::{
-    IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount, ImportedSecret,
+    AccountFileRow, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
+    ImportedSecret,
 };
 pub use apply::{
     ApplyPlan, ApplyProblem, ApplyStep, Declaration, DeclaredAccount, DeclaredAlias,

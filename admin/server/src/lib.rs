@@ -5,6 +5,7 @@
 //! process. This crate starts nothing and depends on no database.
 
 mod access;
+mod account_file;
 mod account_import;
 mod account_names;
 mod account_pins;

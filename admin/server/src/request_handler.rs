@@ -424,6 +424,9 @@ impl RequestHandler {
             AdminRequest::AccountImport { accounts, dry_run } => {
                 self.import_accounts(Operator::SITE, accounts, dry_run).await
             }
+            AdminRequest::AccountFileRead { file, encoding, plaintext } => {
+                super::account_file::read(file, encoding, plaintext).await
+            }
             AdminRequest::AccountList { domain, after, prefix, limit } => {
                 let range = AddressRange { domain, after, prefix, limit };
                 self.accounts(range).await

@@ -1,11 +1,12 @@
 //! Translates the configuration of Postfix and Dovecot into Mailrook's settings and commands.
 //!
 //! Every setting in the input is translated, listed as not needed, or named in a [`Note`]. Notes
-//! never contain a value that may be a password.
+//! never contain a value that may be a password. [`account_file`] reads the accounts of any server.
 //!
 //! *Architecture Invariant:* this crate only reads files. It runs no program, and knows neither the
 //! server nor the store.
 
+pub mod account_file;
 mod alias_commands;
 mod config_dir;
 mod dovecot;

@@ -1,29 +1,18 @@
 //! `mailrook account import`
 //!
-//! The client parses the file, and sends only the parsed values to the server. No message quotes a
-//! cell that may hold a password: in a damaged row, that includes the address.
+//! The client parses the file, and sends only the parsed values to the server.
 
 mod aliases;
-mod csv_file;
-pub(crate) mod csv_record;
 mod destination;
 mod directory;
-#[cfg(test)]
-pub(crate) mod generated;
-pub(crate) mod header;
-pub(crate) mod options;
 mod order;
-mod passwd_file;
 mod report;
 pub(crate) mod site;
-pub(crate) mod table;
 #[cfg(test)]
 mod tests;
-pub(crate) mod text;
-pub(crate) mod values;
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::HashSet,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -32,11 +21,11 @@ use std::{
 use clap::Args;
 use mailrook_admin_api::{
     AdminRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
-    ImportedSecret, VacationInfo,
 };
-use mailrook_types::{Address, Domain};
+use mailrook_migrate_config::account_file::{AccountFile, Defaults, Entry, Row, failed, parse};
+use mailrook_types::Address;
 
-use self::{destination::Destination, options::FormatOptions, text::Text};
+use self::destination::Destination;
 use super::{CliError, Context, alias, counted};
 
 /// Maximum size of an import file: enough for a million accounts.
@@ -59,87 +48,11 @@ pub struct ImportArguments {
     dry_run: bool,
 }
 
-/// Default values for the fields that a row omits, and choices that the file leaves open.
-#[derive(Debug, Default, Args)]
-struct Defaults {
-    /// Domain to append to user names without one
-    #[arg(long, value_parser = Domain::parse)]
-    domain: Option<Domain>,
-    /// Scheme of passwords without a prefix, such as PLAIN, CRYPT or SHA512
-    #[arg(long, value_parser = values::scheme)]
-    scheme: Option<String>,
-    /// Unit of quotas that are plain numbers, such as B, KiB or MB
-    #[arg(long, value_parser = values::unit, value_name = "UNIT")]
-    quota_unit: Option<String>,
-    /// Back end that hosts the new accounts until they are migrated
-    #[arg(long, value_name = "NAME")]
-    backend: Option<String>,
-    /// Let accounts with allow_nets log in from anywhere, instead of disabling them
-    #[arg(long)]
-    ignore_allow_nets: bool,
-    #[command(flatten)]
-    format: FormatOptions,
-}
-
-/// Parsed content of an import file.
-#[derive(Debug, Default)]
-struct AccountFile {
-    rows: Vec<Row>,
-    /// Names of the columns and fields that the import ignores.
-    ignored: BTreeSet<String>,
-    /// Lines of the accounts that could log in only from certain networks.
-    restricted: BTreeSet<usize>,
-}
-
-/// One item to import. A line of the file may yield several items: an account and its aliases.
-#[derive(Debug)]
-struct Row {
-    line: usize,
-    entry: Entry,
-    /// Result of the row; set during parsing if the row is not to be imported.
-    outcome: Option<ImportOutcome>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Entry {
-    Account(ImportedAccount),
-    Alias {
-        address: Address,
-        targets: Vec<Address>,
-        /// True if the row sets up forwarding when its address belongs to an account.
-        may_forward: bool,
-    },
-    CatchAll {
-        domain: Domain,
-        target: Address,
-    },
-    Domain {
-        domain: Domain,
-        alias_of: Option<Domain>,
-    },
-    SendAs {
-        address: Address,
-        /// An account, or `address` itself for the members of that alias.
-        grantee: Address,
-    },
-    Vacation {
-        address: Address,
-        vacation: Box<VacationInfo>,
-    },
-    /// A row that is not imported, with its name if that is safe to print.
-    Other(Option<String>),
-}
-
 /// Runs the command.
 pub fn run(arguments: &ImportArguments, context: &Context) -> Result<(), CliError> {
     let refused = |why: String| CliError::Refused(format!("{}: {why}", arguments.file.display()));
     let bytes = read(&arguments.file).map_err(|error| refused(error.to_string()))?;
-    let text = text::decode_as(&bytes, arguments.defaults.format.encoding).map_err(refused)?;
-    if text.is_guessed {
-        let warning = "the file is not UTF-8, and is read as Windows-1252; check the names";
-        context.output.warn(warning);
-    }
-    let mut file = parse(&text, &arguments.defaults).map_err(refused)?;
+    let mut file = parse(&bytes, &arguments.defaults).map_err(refused)?;
     let destination = Destination::open(arguments.dry_run, context)?;
     let stopped = import(&mut file.rows, &destination, context);
     if stopped.is_ok() {
@@ -202,61 +115,6 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-fn parse(decoded: &Text, defaults: &Defaults) -> Result<AccountFile, String> {
-    let text = decoded.content.as_str();
-    let is_dn = |line: &str| line.starts_with("dn: ") || line.starts_with("dn:: ");
-    let mut file = match (csv_file::parse(text, defaults)?, text.lines().position(is_dn)) {
-        (Some(file), _) => file,
-        (None, Some(at)) => {
-            return Err(format!(
-                "line {}: LDIF cannot be imported; export a table, or use `mailrook account sync`",
-                at + 1
-            ));
-        }
-        _ if passwd_file::is_plausible(text) => passwd_file::parse(text, defaults),
-        _ => {
-            return Err(
-                "line 1: expected user:password, or a header row that names the columns, such as \
-                 address,password,quota; for other titles, specify --column address=TITLE"
-                    .to_owned(),
-            );
-        }
-    };
-    if file.rows.is_empty() {
-        return Err("the file has no accounts or aliases".to_owned());
-    }
-    if defaults.ignore_allow_nets {
-        file.restricted.clear();
-    }
-    for row in &mut file.rows {
-        if let Entry::Account(account) = &mut row.entry {
-            account.disabled |= file.restricted.contains(&row.line);
-        }
-        if let Err(reason) = check_encoding(&row.entry, decoded) {
-            row.entry = Entry::Other(report::name(&row.entry));
-            row.outcome = Some(failed(reason));
-        }
-    }
-    mark_duplicates(&mut file.rows);
-    merge_targets(&mut file.rows);
-    Ok(file)
-}
-
-fn check_encoding(entry: &Entry, text: &Text) -> Result<(), String> {
-    let name = report::name(entry).unwrap_or_default();
-    match entry {
-        Entry::Account(account) => {
-            if let Some(ImportedSecret::Plaintext(password)) = &account.password {
-                text.check_password(password.reveal())?;
-            }
-            text.check_encoding(account.backend_login.as_deref().unwrap_or_default(), "")?;
-            text.check_encoding(&name, account.name.as_deref().unwrap_or_default())
-        }
-        Entry::Other(_) => Ok(()),
-        _ => text.check_encoding(&format!("{name}{}", report::describe(entry).concat()), ""),
-    }
-}
-
 /// Fails the aliases of an account that has failed. They would reach another holder of its address,
 /// or the catch-all.
 fn fail_orphaned_aliases(rows: &mut [Row]) {
@@ -265,60 +123,6 @@ fn fail_orphaned_aliases(rows: &mut [Row]) {
             for row in line.iter_mut().filter(|row| row.outcome.is_none()) {
                 row.outcome = Some(failed("its account was not imported"));
             }
-        }
-    }
-}
-
-/// Skips duplicate rows for an account, and fails those that contradict the account's first row.
-fn mark_duplicates(rows: &mut [Row]) {
-    let mut first: HashMap<Address, (usize, ImportedAccount)> = HashMap::new();
-    for row in rows {
-        let Entry::Account(account) = &row.entry else {
-            continue;
-        };
-        let address = account.address.to_lowercase();
-        let Some((line, known)) = first.get(&address) else {
-            first.insert(address, (row.line, account.clone()));
-            continue;
-        };
-        row.outcome = Some(match known == account {
-            true => ImportOutcome::noted(ImportResult::Skipped, format!("repeats line {line}")),
-            false => failed(format!("line {line} has the same address with different values")),
-        });
-    }
-}
-
-/// Merges all rows for an address into the first such row. Many tables have one row per target, but
-/// a forwarding or a catch-all must be set in a single request.
-fn merge_targets(rows: &mut [Row]) {
-    let mut aliases: HashMap<Address, (usize, &mut Vec<Address>)> = HashMap::new();
-    let mut catch_alls = HashMap::new();
-    for row in rows {
-        match &mut row.entry {
-            Entry::Alias { address, targets, may_forward: true } => {
-                let Some((line, merged)) = aliases.get_mut(&address.to_lowercase()) else {
-                    aliases.insert(address.to_lowercase(), (row.line, targets));
-                    continue;
-                };
-                for target in targets.iter() {
-                    if !merged.contains(target) {
-                        merged.push(target.clone());
-                    }
-                }
-                let note = format!("merged into line {line}");
-                row.outcome = Some(ImportOutcome::noted(ImportResult::Skipped, note));
-            }
-            Entry::CatchAll { domain, target } => {
-                let first = catch_alls.entry(domain.clone());
-                let (line, known) = first.or_insert((row.line, target.to_lowercase()));
-                if *known != target.to_lowercase() {
-                    row.outcome = Some(failed(format!(
-                        "a catch-all can have only one target, and line {line} has another; add \
-                         an alias for these addresses, and use it as the target"
-                    )));
-                }
-            }
-            _ => {}
         }
     }
 }
@@ -382,39 +186,4 @@ fn import_batch(
         }
     }
     Ok(outcomes)
-}
-
-fn failed(reason: impl Into<String>) -> ImportOutcome {
-    ImportOutcome::noted(ImportResult::Failed, reason)
-}
-
-impl Defaults {
-    /// True if a password without a prefix is plaintext.
-    fn is_plaintext(&self) -> bool {
-        let scheme = self.scheme.as_deref().unwrap_or_default();
-        ["PLAIN", "CLEAR", "CLEARTEXT"].contains(&scheme.to_ascii_uppercase().as_str())
-    }
-}
-
-impl AccountFile {
-    fn push(&mut self, line: usize, entry: Entry) {
-        let outcome = None;
-        self.rows.push(Row { line, entry, outcome });
-    }
-
-    fn skip(&mut self, line: usize, name: &str, reason: &str) {
-        self.rows.push(Row {
-            line,
-            entry: Entry::Other((!name.is_empty()).then(|| name.to_owned())),
-            outcome: Some(ImportOutcome::noted(ImportResult::Skipped, reason)),
-        });
-    }
-
-    fn fail(&mut self, line: usize, address: Option<&Address>, reason: String) {
-        self.rows.push(Row {
-            line,
-            entry: Entry::Other(address.map(Address::to_string)),
-            outcome: Some(failed(reason)),
-        });
-    }
 }

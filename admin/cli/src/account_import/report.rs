@@ -89,18 +89,6 @@ pub(super) fn describe(entry: &Entry) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-pub(super) fn name(entry: &Entry) -> Option<String> {
-    match entry {
-        Entry::Account(ImportedAccount { address, .. })
-        | Entry::Alias { address, .. }
-        | Entry::Vacation { address, .. }
-        | Entry::SendAs { address, .. } => Some(address.to_string()),
-        Entry::CatchAll { domain, .. } => Some(format!("@{domain}")),
-        Entry::Domain { domain, .. } => Some(domain.to_string()),
-        Entry::Other(name) => name.clone(),
-    }
-}
-
 fn notes(row: &Row) -> Vec<String> {
     match &row.outcome {
         Some(outcome) => outcome.notes.clone(),
@@ -121,7 +109,7 @@ fn to_cells(row: &Row) -> Vec<String> {
         .unwrap_or((Failed, "failed"));
     vec![
         row.line.to_string(),
-        name(&row.entry).unwrap_or_else(|| "-".to_owned()),
+        row.entry.name().unwrap_or_else(|| "-".to_owned()),
         result.to_owned(),
         [describe(&row.entry), notes(row)].concat().join("; "),
     ]
@@ -147,7 +135,7 @@ fn to_json(row: &Row) -> Value {
         Entry::Other(_) => json!({"kind": null}),
     };
     value["line"] = json!((row.line != NO_LINE).then_some(row.line));
-    value["address"] = json!(name(&row.entry));
+    value["address"] = json!(row.entry.name());
     value["result"] = json!(result(row));
     value["notes"] = json!(notes(row));
     value

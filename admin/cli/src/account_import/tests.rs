@@ -1,6 +1,8 @@
 //! Files as Dovecot, PostfixAdmin and spreadsheets write them.
 
 use clap::FromArgMatches;
+use mailrook_admin_api::ImportedSecret;
+use mailrook_types::Domain;
 
 use super::*;
 
@@ -10,10 +12,6 @@ fn plaintext() -> Defaults {
     Defaults { scheme: Some("PLAIN".to_owned()), ..Defaults::default() }
 }
 
-fn file(bytes: &[u8], defaults: &Defaults) -> Result<AccountFile, String> {
-    parse(&text::decode_as(bytes, defaults.format.encoding)?, defaults)
-}
-
 /// One line for each row: its number, its name, and what it says or why it is not imported.
 fn lines(text: &str, defaults: &Defaults) -> Vec<String> {
     let line = |row: &Row| {
@@ -21,10 +19,10 @@ fn lines(text: &str, defaults: &Defaults) -> Vec<String> {
             Some(outcome) => format!("{:?}: {}", outcome.result, outcome.notes.join("; ")),
             None => report::describe(&row.entry).join("; "),
         };
-        let name = report::name(&row.entry).unwrap_or_else(|| "-".to_owned());
+        let name = row.entry.name().unwrap_or_else(|| "-".to_owned());
         format!("{} {name} {details}", row.line)
     };
-    let file = file(text.as_bytes(), defaults).unwrap();
+    let file = parse(text.as_bytes(), defaults).unwrap();
     file.rows.iter().map(line).collect()
 }
 
@@ -53,7 +51,7 @@ fn a_passwd_file_gives_hashes_quotas_and_states() {
         "10 - Failed: the address is not valid",
     ];
     assert_eq!(lines(&text, &Defaults::default()), expected);
-    let ignored = file(text.as_bytes(), &Defaults::default()).unwrap().ignored;
+    let ignored = parse(text.as_bytes(), &Defaults::default()).unwrap().ignored;
     assert_eq!(Vec::from_iter(ignored), ["userdb_quota_rule2"]);
 }
 
@@ -116,11 +114,10 @@ fn a_spreadsheet_reads_the_same_however_it_is_saved() {
         sheet.as_bytes().to_vec(),
         format!("\u{feff}{sheet}").into_bytes(),
         sheet.replace("\r\n", "\r").into_bytes(),
-        sheet.chars().map(|c| u8::try_from(c).unwrap()).collect(),
         [0xff, 0xfe].into_iter().chain(utf16).collect(),
     ] {
-        let rows = file(&bytes, &plaintext()).unwrap().rows;
-        let names: Vec<_> = rows.iter().filter_map(|row| report::name(&row.entry)).collect();
+        let rows = parse(&bytes, &plaintext()).unwrap().rows;
+        let names: Vec<_> = rows.iter().filter_map(|row| row.entry.name()).collect();
         assert_eq!(names, ["a@a.test", "info@a.test", "sales@b.test"]);
         let Entry::Account(account) = &rows[0].entry else {
             panic!("{rows:?}");
@@ -130,6 +127,18 @@ fn a_spreadsheet_reads_the_same_however_it_is_saved() {
         assert!(
             matches!(password, Some(ImportedSecret::Plaintext(text)) if text.reveal() == "grün;1")
         );
+    }
+}
+
+#[test]
+fn separator_case_title_and_empty_rows_change_nothing() {
+    for separator in [",", ";", "\t", "|"] {
+        for head in ["", "sep=,\n", "Mail\n\n", "Staff,,\n,,\n"] {
+            let text = format!("{head}EMAIL,name,Quota\n\na@a.test,\"Ann\",1GB\n,,\n");
+            let found = lines(&text.replace(',', separator), &plaintext());
+            let line = head.lines().count() + 3;
+            assert_eq!(found, [format!("{line} a@a.test name Ann; no password; quota 1.0 GB")]);
+        }
     }
 }
 
@@ -167,28 +176,8 @@ fn files_that_cannot_be_understood_are_refused() {
         (b"address,password\n", "no accounts"),
         (b"", "no accounts"),
     ] {
-        let error = file(bytes, &plaintext()).unwrap_err();
+        let error = parse(bytes, &plaintext()).unwrap_err();
         assert!(error.contains(reason), "{error}");
-    }
-}
-
-#[test]
-fn quotas_are_read_or_refused_but_never_guessed() {
-    for (text, unit, bytes) in [
-        ("5G", None, Some(5 << 30)),
-        ("1,5 GB", None, Some(1_500_000_000)),
-        ("1.024.000", Some("B"), Some(1_024_000)),
-        ("1,024", Some("B"), Some(1_024)),
-        ("1 024", Some("MB"), Some(1_024_000_000)),
-        ("1,024.5", Some("KB"), Some(1_024_500)),
-        ("Unlimited", None, Some(0)),
-        ("1,024", Some("MB"), None),
-        ("1,02E+09", Some("B"), None),
-        ("500", None, None),
-        ("-5GB", None, None),
-        ("lots", Some("B"), None),
-    ] {
-        assert_eq!(values::quota(text, unit).ok(), bytes, "{text}");
     }
 }
 
@@ -233,6 +222,7 @@ fn names_come_from_one_column_from_two_or_from_gecos() {
         ("First Name,Last Name,Email\nAnn,Berg,a@a.test\n", "Ann Berg"),
         ("Vorname;Name;E-Mail\nAnn;Berg;a@a.test\n", "Ann Berg"),
         ("First name,Name,Email\nAnn,Ann Berg,a@a.test\n", "Ann Berg"),
+        ("Account,Name\na@a.test,'=1+1\n", "=1+1"),
         ("email,name,display_name\na@a.test,ann,Dr. Berg\n", "Dr. Berg"),
         ("a@a.test::5000:5000:Ann Berg,Room 4,,:/srv/a::\n", "Ann Berg"),
     ] {
@@ -240,7 +230,7 @@ fn names_come_from_one_column_from_two_or_from_gecos() {
         assert_eq!(lines(text, &plaintext())[0][2..], expected, "{text}");
     }
     let aliases = b"address,goto,name\nall@a.test,a@a.test,Everybody\n";
-    let ignored = file(aliases, &plaintext()).unwrap().ignored;
+    let ignored = parse(aliases, &plaintext()).unwrap().ignored;
     assert_eq!(Vec::from_iter(ignored), ["name"]);
 }
 
@@ -251,7 +241,7 @@ fn every_line_with_data_is_in_the_report() {
     for number in 0..125 {
         let body = [1, 5, 25].map(|unit| rows[number / unit % 5]).join("\n");
         let text = format!("department;user;password\n{body}");
-        let rows = file(text.as_bytes(), &defaults).unwrap().rows;
+        let rows = parse(text.as_bytes(), &defaults).unwrap().rows;
         let numbers = Vec::from_iter(rows.iter().map(|row| row.line));
         assert_eq!(numbers, [2, 3, 4], "{text}");
     }
@@ -270,11 +260,11 @@ fn every_line_with_data_is_in_the_report() {
 #[test]
 fn only_quotes_around_a_whole_password_are_removed() {
     for (text, expected) in [
-        ("email\tpw\na@a.test\t\"Quoted\"-123\n", "\"Quoted\"-123"),
+        ("email\tpw\na@a.test\tun\"quoted\"\n", "un\"quoted\""),
         ("email, pw\na@a.test, \"Secret\"\n", "Secret"),
-        ("email,pw\na@a.test, \"Se,cret\"\n", "Se,cret"),
+        ("email,pw\na@a.test,\"Se,\"\"cret\"\n", "Se,\"cret"),
     ] {
-        let rows = file(text.as_bytes(), &plaintext()).unwrap().rows;
+        let rows = parse(text.as_bytes(), &plaintext()).unwrap().rows;
         let Entry::Account(ImportedAccount {
             password: Some(ImportedSecret::Plaintext(password)),
             ..
@@ -310,7 +300,7 @@ fn microsoft_exports_give_blocked_users_and_proxy_addresses() {
 #[test]
 fn aliases_keep_their_valid_targets_and_name_the_others() {
     let text = "address,goto\nall@a.test,one gone\none@a.test,two\ntwo@a.test,one ann\n";
-    let mut rows = file(text.as_bytes(), &plaintext()).unwrap().rows;
+    let mut rows = parse(text.as_bytes(), &plaintext()).unwrap().rows;
     let ann = Address::parse("ann@a.test").unwrap();
     let mut directory = directory::Directory::default();
     directory.domains.entry(ann.domain.clone()).or_default();
@@ -332,7 +322,7 @@ fn aliases_keep_their_valid_targets_and_name_the_others() {
 #[test]
 fn subaddress_target_waits_for_the_row_that_adds_its_user() {
     let text = "address,goto\nt@a.test,ann-eu-x\nann-eu@a.test,ann\n";
-    let rows = file(text.as_bytes(), &plaintext()).unwrap().rows;
+    let rows = parse(text.as_bytes(), &plaintext()).unwrap().rows;
     let ann = Address::parse("ann@a.test").unwrap();
     let delimiters = mailrook_types::RecipientDelimiters::parse("-").unwrap();
     let mut directory = directory::Directory { delimiters, ..Default::default() };
@@ -350,7 +340,7 @@ fn with_options(words: &str) -> Defaults {
 }
 
 fn first_password(text: &str, defaults: &Defaults) -> String {
-    let rows = file(text.as_bytes(), defaults).unwrap().rows;
+    let rows = parse(text.as_bytes(), defaults).unwrap().rows;
     match &rows[0].entry {
         Entry::Account(ImportedAccount {
             password: Some(ImportedSecret::Plaintext(password)),
@@ -370,7 +360,12 @@ fn password_in_the_first_column_may_begin_with_a_hash_sign() {
 
 #[test]
 fn each_ambiguity_names_its_line_and_the_option_that_settles_it() {
-    let cases: [(&[u8], usize, &str); 17] = [
+    let cases: [(&[u8], usize, &str); 22] = [
+        (b"email\tpw\na@a.test\t\"Quoted\"-123\n", 2, "--dialect sql"),
+        (b"email,password_hash\na@a.test,5f4dcc3b5aa765d61d8327deb882cf99\n", 2, "--dialect csv"),
+        (b"email,pw\na@a.test,!$1$saltsalt$15VxDvBX85yzTFrHby9gS/\n", 2, "--dialect csv"),
+        (b"email,name\na@a.test,H\xe9l\xe8ne\n", 2, "--encoding windows-1252"),
+        (b"m\0a\0i\0l\0\n\0a\0", 1, "--encoding utf-16le"),
         (b"email,pw\na@a.test,1.23457E+11\n", 2, "--dialect csv"),
         (b"email,pw\na@a.test,ko\xe8ka\n", 2, "--encoding windows-1250"),
         (b"email,pw\n#a@a.test,p\n", 2, "--commented-rows skip"),
@@ -390,7 +385,7 @@ fn each_ambiguity_names_its_line_and_the_option_that_settles_it() {
         (b"email\nj\xf8rg@a.test\n", 2, "--encoding windows-1250"),
     ];
     for (bytes, line, option) in cases {
-        let failure = |words: &str| match file(bytes, &with_options(words)) {
+        let failure = |words: &str| match parse(bytes, &with_options(words)) {
             Ok(file) => file.rows.iter().find_map(|row| {
                 let outcome =
                     row.outcome.as_ref().filter(|of| of.result == ImportResult::Failed)?;
@@ -426,7 +421,7 @@ fn parts_of_a_value_do_not_become_records() {
     let found = lines("email,Alias 1,Alias 2\na@a.test,-,b\n", &plaintext());
     assert_eq!(found[1..], ["2 b@a.test to a@a.test"]);
     let ldif = b"dn: uid=a,dc=test\ncn:: SsO2cmc=\n";
-    assert!(file(ldif, &with_options("")).unwrap_err().contains("LDIF"));
+    assert!(parse(ldif, &with_options("")).unwrap_err().contains("LDIF"));
 }
 
 #[test]
@@ -449,7 +444,7 @@ fn colon_in_a_password_is_noticed_by_the_shifted_ids() {
 #[test]
 fn aliases_of_a_failed_account_fail_too() {
     let text = b"email,name,aliases\na@a.test,Ann,ann\na@a.test,Al,al\n";
-    let mut rows = file(text, &plaintext()).unwrap().rows;
+    let mut rows = parse(text, &plaintext()).unwrap().rows;
     fail_orphaned_aliases(&mut rows);
     let have_failed = Vec::from_iter(rows.iter().map(|row| row.outcome.is_some()));
     assert_eq!(have_failed, [false, false, true, true]);
@@ -474,7 +469,7 @@ fn postfixadmin_tables_give_alias_domains_and_vacation_replies() {
     let domains = "alias_domain\ttarget_domain\tcreated\tactive\n\
                    b.test\ta.test\t2020-01-01 00:00:00\t1\n\
                    c.test\ta.test\t2020-01-01 00:00:00\t0\n";
-    let rows = file(domains.as_bytes(), &Defaults::default()).unwrap().rows;
+    let rows = parse(domains.as_bytes(), &Defaults::default()).unwrap().rows;
     let (domain, alias_of) = (Domain::parse("b.test").unwrap(), Domain::parse("a.test").ok());
     assert_eq!(rows[0].entry, Entry::Domain { domain, alias_of });
     assert_eq!(report::result(&rows[1]), ImportResult::Skipped);
@@ -489,7 +484,7 @@ fn postfixadmin_tables_give_alias_domains_and_vacation_replies() {
         "4 c@a.test Skipped: not active",
     ];
     assert_eq!(lines(vacations, &Defaults::default()), expected);
-    let rows = file(vacations.as_bytes(), &Defaults::default()).unwrap().rows;
+    let rows = parse(vacations.as_bytes(), &Defaults::default()).unwrap().rows;
     let Entry::Vacation { vacation, .. } = &rows[0].entry else { panic!("{rows:?}") };
     assert_eq!(vacation.until.as_deref(), Some("2099-01-01T10:00:00Z"));
     assert_eq!(vacation.text.as_deref(), Some("Back soon"));

@@ -4,7 +4,6 @@ mod aliases;
 mod change;
 mod check;
 mod config;
-mod list_file;
 mod notes;
 mod report;
 mod selection;

@@ -1,13 +1,13 @@
 //! The accounts that a `mailrook migrate` command applies to.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mailrook_admin_api::{AdminClient, MigrationAccount, MigrationExceptions};
+use mailrook_migrate_config::account_file::{FormatOptions, parse_list};
 use mailrook_types::{Address, Domain};
 
-use super::list_file;
-use crate::{CliError, account_import::options::FormatOptions, moves::accounts_of, output::Output};
+use crate::{CliError, account_import, moves::accounts_of, output::Output};
 
 /// Accounts, given by address, by domain or in a file.
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ impl Selection {
         output: Output,
     ) -> Result<Vec<MigrationAccount>, CliError> {
         let mut users = match (&self.domain, &self.file) {
-            (_, Some(file)) => return list_file::read(file, &self.format, output),
+            (_, Some(file)) => return read_list(file, &self.format, output),
             (Some(domain), None) => match accounts_of(client, domain).await? {
                 none if none.is_empty() => {
                     return Err(CliError::Refused(format!(
@@ -80,4 +80,19 @@ impl Selection {
         let accounts = self.accounts(client, output).await?;
         Ok(accounts.into_iter().map(|account| account.user).collect())
     }
+}
+
+/// Reads an account list, which must not be empty. The path `-` means standard input.
+fn read_list(
+    path: &Path,
+    options: &FormatOptions,
+    output: Output,
+) -> Result<Vec<MigrationAccount>, CliError> {
+    let bytes = account_import::read(path).map_err(|error| error.to_string());
+    let list = bytes.and_then(|bytes| parse_list(&bytes, options));
+    let list = list.map_err(|why| CliError::Refused(format!("{}: {why}", path.display())))?;
+    for (line, reason) in list.skipped {
+        output.warn(&format!("{}: skipped line {line}: {reason}", path.display()));
+    }
+    Ok(list.accounts)
 }

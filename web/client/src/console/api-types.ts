@@ -24,7 +24,8 @@ export interface Operations {
   "dkim-retire": { request: { domain: Domain; selector: string }; reply: { done: boolean }; read_only: false };
   "dkim-remove": { request: { domain: Domain; selector: string }; reply: { done: boolean }; read_only: false };
   "account-add": { request: { address: Address; password?: Secret | null; quota_bytes?: number | null; quota_messages?: number | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
-  "account-import": { request: { accounts: Array<ImportedAccount>; dry_run?: boolean }; reply: { imported_accounts: Array<ImportOutcome> }; read_only: false };
+  "account-import": { request: { accounts: Array<ImportedAccountInput>; dry_run?: boolean }; reply: { imported_accounts: Array<ImportOutcome> }; read_only: false };
+  "account-file-read": { request: { encoding?: string | null; file: Secret; plaintext?: boolean }; reply: { file_rows: Array<AccountFileRow>; ignored_columns: Array<string> }; read_only: true };
   "draft-open": { request: Record<string, never>; reply: { draft: string }; read_only: true };
   "draft-try": { request: { draft: string; request: Secret }; reply: { done: boolean; note: string } | { imported_accounts: Array<ImportOutcome> } | { done: boolean }; read_only: false };
   "apply-plan": { request: { declarations?: Array<Declaration> }; reply: { apply_plan: ApplyPlan }; read_only: true };
@@ -227,6 +228,7 @@ export const READ_OPERATIONS: readonly string[] = [
   "domain-dns",
   "domain-dns-check",
   "dkim-list",
+  "account-file-read",
   "draft-open",
   "apply-plan",
   "account-list",
@@ -307,6 +309,7 @@ export const READ_OPERATIONS: readonly string[] = [
 ];
 
 export type AccountHomeInfo = { backend: string; login: string | null; switching: boolean };
+export type AccountFileRow = { account: ImportedAccount | null; address: string | null; line: number; outcome: ImportOutcome | null; restricted: boolean };
 export type AccountId = number;
 export type AccountInfo = { aliases?: Array<Address>; created: string; disabled_by?: DisablingAuthority | null; domain_suspended?: boolean; effective_quota?: EffectiveQuota | null; enabled: boolean; groups?: Array<Address>; home?: AccountHomeInfo | null; id: string; imported_password?: string | null; ldap_id?: string | null; name?: string | null; passwords: number; quota_bytes: number | null; quota_messages: number | null; second_factor: boolean; shard: number; team?: boolean; user: Address };
 export type AccountLocation = { leader: string | null; replicas: Array<string>; shard: number; user: Address };
@@ -437,7 +440,8 @@ export type HostingReplyLimited = { changed: boolean; limits: DomainLimitsInfo }
 export type HostingReplySuspension = { changed: boolean; suspension: SuspensionInfo | null };
 export type ImportOutcome = { notes: Array<string>; result: ImportResult };
 export type ImportResult = "added" | "updated" | "unchanged" | "skipped" | "failed";
-export type ImportedAccount = { address: Address; backend?: string | null; backend_login?: string | null; disabled?: boolean; name?: string | null; password?: ImportedSecret | null; quota_bytes?: number | null; quota_messages?: number | null };
+export type ImportedAccount = { address: Address; backend: string | null; backend_login: string | null; disabled: boolean; name?: string | null; password: ImportedSecret | null; quota_bytes: number | null; quota_messages: number | null };
+export type ImportedAccountInput = { address: Address; backend?: string | null; backend_login?: string | null; disabled?: boolean; name?: string | null; password?: ImportedSecret | null; quota_bytes?: number | null; quota_messages?: number | null };
 export type ImportedReport = (ReportDescription) & ({ outcome: "added" }) | (ReportDescription) & ({ outcome: "duplicate" }) | { cause: string; outcome: "rejected" };
 export type ImportedSecret = { plaintext: Secret } | { hash: Secret };
 export type JournalBacklog = { last_error: string | null; reports: number; to: Address };

@@ -26,6 +26,22 @@ async function visitPages(fixture: ConsoleFixture, check?: (route: string) => Pr
   return routes;
 }
 
+const importTable: Step = async (_, fixture) => {
+  await fixture.open("accounts");
+  await fixture.button("Import CSV").click();
+  const dialog = fixture.page.locator("dialog");
+  const buffer = Buffer.from("Staff\r\nE-Mail;Name\r\nzoe@example.test;Zoë\r\nnobody;\r\n", "latin1");
+  await dialog.getByLabel("CSV file", { exact: true }).setInputFiles({ name: "a.csv", mimeType: "text/csv", buffer });
+  await dialog.getByLabel("Encoding").fill("windows-1252");
+  await dialog.getByText("--encoding windows-1252").waitFor();
+  for (const stage of [".preview", ".result"]) {
+    await dialog.locator("[type=submit]").click();
+    await dialog.locator(stage).getByText("1 failed, 1 added").waitFor();
+  }
+  await dialog.locator(".close").click();
+  assert.equal((await fixture.api("account-show", { address: "zoe@example.test" })).account.name, "Zoë");
+};
+
 const signInWithCode: Step = async (_, fixture) => {
   const { page } = fixture;
   const account = { Account: "operator@example.test", Role: "site" };
@@ -165,6 +181,7 @@ const STEPS: Record<string, Step> = {
   "foreign text stays text": foreignText,
   "the everyday tasks are done in the console": consoleTasks,
   "every page is accessible, and fits a phone": accessiblePages,
+  "a table in a stated encoding is previewed and imported": importTable,
   "a killed node is shown, and changes still work": nodeFailures,
   "limited roles meet no errors, and a revoked token is signed out": limitedRoles,
 };

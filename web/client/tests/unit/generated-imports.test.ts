@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import Papa from "papaparse";
-import { readAccounts } from "../../src/console/pages/accounts/import-file.ts";
 import { emailsOf, titleOf, valuesOf } from "../../src/contacts/card.ts";
 import { planImport } from "../../src/contacts/import-plan.ts";
 import { readContactFile } from "../../src/contacts/read-file.ts";
@@ -13,7 +12,7 @@ const SECOND_LINES = ["", "\nmore", "\n\n# more", "\nBEGIN:VCARD\nFN:X\nEND:VCAR
 
 class Writer {
   private readonly random: () => number;
-  readonly people: { email: string; name: string; password: string; note: string }[];
+  readonly people: { email: string; name: string; note: string }[];
 
   constructor(readonly seed: number) {
     this.random = randomNumbers(seed);
@@ -21,7 +20,6 @@ class Writer {
     this.people = Array.from({ length: this.pick([1, 2, 5, 9]) }, (_, at) => ({
       email: `u${at}@a.test`,
       name: content(),
-      password: content(),
       note: content() + this.pick(SECOND_LINES),
     }));
   }
@@ -62,29 +60,6 @@ class Writer {
 const writers = () => Array.from({ length: 150 }, (_, seed) => new Writer(seed));
 const entriesOf = (text: string) => readContactFile(Buffer.from(text, "latin1")).entries;
 
-test("generated account tables are read exactly, or name the row", () => {
-  for (const writer of writers()) {
-    const titles = writer.pick([
-      "email,name,password,notes",
-      "E-Mail,Name,Passwort,Notiz",
-      "Courriel,Nom,Mot de passe,Note",
-    ]);
-    const text = writer.table(titles.split(","), writer.people.map(Object.values));
-    const { rows } = readAccounts(text, "plaintext");
-    assert.equal(rows.length, writer.people.length, text);
-    for (const [at, { email, name, password, note }] of writer.people.entries()) {
-      const { row, account, failure } = rows[at] ?? assert.fail();
-      if (failure && (name.startsWith("#") || note.startsWith("#"))) assert.equal(row, at + 2);
-      else
-        assert.deepEqual(
-          [account?.address, account?.name, account?.password],
-          [email, name, { plaintext: password }],
-          `seed ${writer.seed}:\n${text}`,
-        );
-    }
-  }
-});
-
 test("generated contact tables are read exactly", async () => {
   for (const writer of writers()) {
     const titles = writer.pick([
@@ -116,22 +91,6 @@ test("generated vCards are read exactly", async () => {
     });
     await writer.assertContacts(cards.join(writer.pick(["\r\n", "\n"])));
   }
-});
-
-test("ambiguous account rows fail, and allow_nets disables the account", () => {
-  for (const text of [
-    'email,name,pw\na@a.test,"A,p\nb@a.test,B",q',
-    "a@a.test,p\nemail,pw\nb@a.test,q",
-    "email,name,pw\na@a.test,p",
-    "email,pw\na@a.test,NULL",
-    "user,email\na@a.test,b@a.test",
-  ])
-    assert.ok(readAccounts(text, "plaintext").rows[0]?.failure, text);
-  const { rows } = readAccounts("email,allow_nets\na@a.test,::1\nb@a.test,NULL", "hash");
-  assert.deepEqual(
-    rows.map(({ account }) => account?.disabled),
-    [true, false],
-  );
 });
 
 test("damaged contact files name the lines of the entries that are not imported", () => {

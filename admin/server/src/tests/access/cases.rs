@@ -287,6 +287,13 @@ async fn anonymous_replies_about_another_domain_are_denied() {
         }
     }
     let untried = &BTreeSet::from(ANONYMOUS) - &tried;
-    let expected = ["delimiter-show", "draft-open", "queue-find", "queue-read", "trace/retention"];
+    let expected = [
+        "account-file-read",
+        "delimiter-show",
+        "draft-open",
+        "queue-find",
+        "queue-read",
+        "trace/retention",
+    ];
     assert_eq!(untried, expected.into());
 }

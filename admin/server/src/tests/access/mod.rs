@@ -42,7 +42,8 @@ const UNAVAILABLE: [&str; 13] = [
 ];
 
 /// Delegated operations whose replies name no domain on the test site.
-const ANONYMOUS: [&str; 12] = [
+const ANONYMOUS: [&str; 13] = [
+    "account-file-read",
     "draft-open",
     "delimiter-show",
     "message/search",

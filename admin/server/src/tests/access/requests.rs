@@ -172,6 +172,8 @@ impl Generator<'_> {
                 json!([{"hash": "{SHA}EfatjsUqKYSrqv18O1FlA3hcIHI="}])
             }
             ("account-import", "backend" | "backend_login") => json!([null]),
+            ("account-file-read", "file") => json!(["dXNlckBvd24udGVzdAo="]),
+            ("account-file-read", "encoding") => json!([null]),
             (_, "unseen") => json!([true]),
             (_, "days") => json!([30]),
             ("mailbox-special-use", "special_use") => json!(["\\Archive"]),

@@ -30,7 +30,8 @@ use self::{
 const SUCCESS_PERCENT_MIN: usize = 40;
 
 /// Operations that are not generated, and the reason.
-const EXCLUDED: [(&str, &[&str]); 4] = [
+const EXCLUDED: [(&str, &[&str]); 5] = [
+    ("reads only its request", &["account-file-read"]),
     ("changes only a draft", &["draft-open", "draft-try"]),
     ("needs DNS", &["domain-dns-check"]),
     (

@@ -1,16 +1,16 @@
 /** Declarative form fields, for action dialogs and filters. */
 import { useId, useLayoutEffect, useState } from "preact/hooks";
-import { decodeText, isUtf8, looksMisdecoded, withoutUtf16 } from "../../text-encoding.ts";
 import { parseCount, parseDuration, parseSize } from "./format.ts";
 import { reloadAll } from "./load.tsx";
 import { href, route } from "./router.ts";
 
-const FILE_BYTES_MAX = 10_000_000;
+/** In Base64, this fits the 2 MiB of a request. */
+const FILE_BYTES_MAX = 1_500_000;
 
 export interface Field {
   name: string;
   label: string;
-  /** The value of a file field is the text of the file. */
+  /** The value of a file field is the content of the file, in Base64. */
   type?: "text" | "password" | "textarea" | "select" | "checkbox" | "date" | "datetime-local" | "file";
   initial?: string | number | boolean | null;
   optional?: boolean;
@@ -18,8 +18,6 @@ export interface Field {
   placeholder?: string;
   /** Choices of a select, or suggestions for a text field. */
   options?: readonly (string | readonly [value: string, label: string])[];
-  /** Returns the reason, if any, to refuse a file whose encoding was guessed. */
-  checkGuessed?: (text: string) => string;
   /** Hides the field, and empties its value, while this returns false. */
   when?: (form: Form) => boolean;
 }
@@ -90,18 +88,16 @@ interface FieldProps {
   onChange: (value: string) => void;
 }
 
-/** Returns the text of the chosen file. The browser's form validation reports a file that has none. */
-async function readChosenFile(input: HTMLInputElement, { checkGuessed }: Field): Promise<string> {
+/** Returns the chosen file in Base64. The browser's form validation reports a file without content. */
+async function readChosenFile(input: HTMLInputElement): Promise<string> {
   const file = input.files?.[0];
   const bytes = file && file.size <= FILE_BYTES_MAX ? await file.arrayBuffer().catch(() => undefined) : undefined;
-  const content = withoutUtf16(new Uint8Array(bytes ?? new ArrayBuffer(0)));
-  const text = decodeText(content);
-  input.setCustomValidity(file && !text ? "The file is empty, unreadable, or larger than 10 MB." : "");
-  const line = isUtf8(content) ? 0 : text.split("\n").findIndex(looksMisdecoded) + 1;
-  if (line) input.setCustomValidity(`Line ${line} has an unknown encoding. Save the file as UTF-8.`);
-  else if (checkGuessed && !isUtf8(content)) input.setCustomValidity(checkGuessed(text));
+  const content = btoa(
+    Array.from(new Uint8Array(bytes ?? new ArrayBuffer(0)), (byte) => String.fromCharCode(byte)).join(""),
+  );
+  input.setCustomValidity(file && !content ? "The file is empty, unreadable, or larger than 1.5 MB." : "");
   if (file) input.reportValidity();
-  return text;
+  return content;
 }
 
 function Control({ id, field, value, onChange }: FieldProps & { id: string }) {
@@ -115,7 +111,7 @@ function Control({ id, field, value, onChange }: FieldProps & { id: string }) {
   if (type === "file") {
     const read = (input: HTMLInputElement) => {
       onChange("");
-      void readChosenFile(input, field).then(onChange);
+      void readChosenFile(input).then(onChange);
     };
     return (
       <input {...identity} type="file" required={isRequired(field)} onChange={(event) => read(event.currentTarget)} />

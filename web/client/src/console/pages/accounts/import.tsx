@@ -1,5 +1,5 @@
-/** Import of accounts from a CSV file, which is read in the browser. */
-import type { ImportedAccount, ImportOutcome } from "../../api-types.ts";
+/** Import of accounts from a CSV file, which the server parses. */
+import type { AccountFileRow, ImportedAccount, ImportOutcome } from "../../api-types.ts";
 import {
   type Action,
   ApiError,
@@ -9,22 +9,22 @@ import {
   formatSize,
   messageOf,
   plan,
-  plural,
   Table,
 } from "../../kit/index.ts";
 import { badgeColumn } from "../parts/columns.tsx";
 import { Warnings } from "../parts/notices.tsx";
-import { checkGuessed, type ImportFile, type ImportRow, readAccounts } from "./import-file.ts";
 
 /** The most that `account-import` takes. */
 const BATCH_ROWS = 50;
 
 const RESULTS = ["failed", "added", "updated", "unchanged", "skipped"] as const;
 
-type ReportRow = ImportRow & ImportOutcome;
+const ENCODINGS = ["windows-1252", "windows-1250", "windows-1251", "macintosh", "shift_jis", "gbk", "big5", "euc-kr"];
+
+type ReportRow = AccountFileRow & ImportOutcome;
 
 const COLUMNS: Column<ReportRow>[] = [
-  { title: "Row", value: ({ row }) => row, numeric: true },
+  { title: "Line", value: ({ line }) => line, numeric: true },
   { title: "Address", value: ({ address }) => address },
   { title: "Name", value: ({ account }) => account?.name, cell: ({ account }) => <bdi>{account?.name}</bdi> },
   badgeColumn("Result", ({ result }) => result, { added: "good", updated: "good", failed: "bad" }),
@@ -40,8 +40,15 @@ export function importAccounts(): Action {
         name: "file",
         label: "CSV file",
         type: "file",
-        checkGuessed,
         hint: "A header row names the columns: address, and optionally name, password, quota and active.",
+      },
+      {
+        name: "encoding",
+        label: "Encoding",
+        optional: true,
+        placeholder: "UTF-8",
+        options: ENCODINGS,
+        hint: "Needed only if the file is not Unicode. In Western Europe and America, Excel's plain CSV is windows-1252.",
       },
       {
         name: "passwords",
@@ -54,14 +61,23 @@ export function importAccounts(): Action {
       },
     ],
     plan: (form) => {
-      const passwords = form.text("passwords") === "hash" ? "hash" : "plaintext";
-      const file = readAccounts(form.text("file"), passwords);
+      const [plaintext, encoding] = [form.text("passwords") !== "hash", form.optional("encoding")];
+      const importFile = async (dry_run: boolean) => {
+        const read = await call("account-file-read", { file: form.text("file"), encoding, plaintext });
+        return { ...(await importRows(read.file_rows, dry_run)), ignored: read.ignored_columns };
+      };
       return plan({
-        effect: `Adds or updates the accounts of ${plural(file.rows.length, "row")}. An import can be repeated.`,
-        command: ["account", "import", "accounts.csv", passwords === "plaintext" && ["--scheme", "PLAIN"]],
-        dryRun: async () => <Report file={file} {...(await importRows(file.rows, true))} isPreview />,
-        run: () => importRows(file.rows, false),
-        result: (outcome) => <Report file={file} {...outcome} />,
+        effect: "Adds or updates the accounts in the file. An import can be repeated.",
+        command: [
+          "account",
+          "import",
+          "accounts.csv",
+          plaintext && ["--scheme", "PLAIN"],
+          !!encoding && ["--encoding", encoding],
+        ],
+        dryRun: async () => <Report {...(await importFile(true))} isPreview />,
+        run: () => importFile(false),
+        result: (outcome) => <Report {...outcome} />,
       });
     },
   };
@@ -74,8 +90,8 @@ interface ImportReport {
 }
 
 /** Returns the outcome of every row. After an outage, the rows that are left fail with its reason. */
-async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ImportReport> {
-  const report = rows.map((row): ReportRow => ({ ...row, result: "failed", notes: row.failure ? [row.failure] : [] }));
+async function importRows(rows: AccountFileRow[], dry_run: boolean): Promise<ImportReport> {
+  const report = rows.map((row): ReportRow => ({ ...row, result: "failed", notes: [], ...row.outcome }));
   // On a draft, each batch of a dry run sees the accounts of those before it.
   let opened = dry_run ? await call("draft-open", {}) : null;
   const post = async (accounts: ImportedAccount[]) => {
@@ -114,17 +130,17 @@ async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ImportRe
   return { rows: report, isUnchecked: dry_run && !opened };
 }
 
-function details({ account, notes, result, isRestricted }: ReportRow): string {
+function details({ account, notes, result, restricted }: ReportRow): string {
   const values = account && [
     result === "added" && !account.password && "no password",
     account.quota_bytes && `quota ${formatSize(account.quota_bytes)}`,
-    account.disabled && (isRestricted ? "disabled, because logins cannot be restricted to allow_nets" : "disabled"),
+    account.disabled && (restricted ? "disabled, because logins cannot be restricted to allow_nets" : "disabled"),
   ];
   return [...notes, ...(values ?? [])].filter(Boolean).join("; ");
 }
 
 /** Shows the failed rows first. */
-function Report({ file, rows, isUnchecked, isPreview }: ImportReport & { file: ImportFile; isPreview?: boolean }) {
+function Report({ ignored, rows, isUnchecked, isPreview }: ImportReport & { ignored: string[]; isPreview?: boolean }) {
   const groups = RESULTS.map((wanted) => rows.filter(({ result }) => result === wanted));
   const counts = groups.flatMap((group) => (group[0] ? `${formatCount(group.length)} ${group[0].result}` : []));
   return (
@@ -135,7 +151,7 @@ function Report({ file, rows, isUnchecked, isPreview }: ImportReport & { file: I
       </p>
       <Warnings
         lines={[
-          file.ignored.length > 0 && `Ignored columns: ${file.ignored.join(", ")}.`,
+          ignored.length > 0 && `Ignored columns: ${ignored.join(", ")}.`,
           isUnchecked && "The import may refuse more than this preview, which could not make all checks.",
         ]}
       />

@@ -11,7 +11,7 @@ use super::{
     values,
 };
 
-pub(crate) const COMMENT: &str = "begins with #, which marks a comment";
+pub(super) const COMMENT: &str = "begins with #, which marks a comment";
 const MAYBE_COMMENT: &str = "the row begins with #, and may be commented out; specify \
                              --commented-rows skip or --commented-rows read";
 const MAYBE_SQL: &str = "a database and a spreadsheet mean different things by a cell of this \
@@ -23,22 +23,22 @@ const NULLS: [&str; 2] = ["NULL", "\\N"];
 const TOTALS: [&str; 6] = ["total", "totals", "sum", "summe", "gesamt", "ergebnis"];
 
 /// Reader of the rows around a header.
-pub(crate) struct Table<'a> {
-    pub(crate) header: &'a Header,
-    pub(crate) options: &'a FormatOptions,
+pub(super) struct Table<'a> {
+    pub(super) header: &'a Header,
+    pub(super) options: &'a FormatOptions,
     /// True if a user name without a domain can be a record's address.
-    pub(crate) has_domain: bool,
+    pub(super) has_domain: bool,
 }
 
 /// Row with data.
-pub(crate) enum Item<'a> {
+pub(super) enum Item<'a> {
     Record(Record<'a>),
     Skipped(&'static str),
     Failed(String),
 }
 
 /// Cells of a row.
-pub(crate) struct Record<'a> {
+pub(super) struct Record<'a> {
     table: &'a Table<'a>,
     cells: Vec<Cell>,
 }
@@ -46,12 +46,12 @@ pub(crate) struct Record<'a> {
 impl Table<'_> {
     /// Passes each row with data to `visit`, with its line number. Fails if the header may not apply
     /// to all rows.
-    pub(crate) fn read(
+    pub(super) fn read(
         &self,
         text: &str,
         mut visit: impl FnMut(usize, Item<'_>),
     ) -> Result<(), String> {
-        let (head, mut body) = text.split_at(self.header.body_start);
+        let (head, body) = text.split_at(self.header.body_start);
         let is_detected = self.options.header_line.is_none();
         for (line, above) in (1..self.header.line).zip(head.lines()) {
             let is_record = self.resembles_body(above, body);
@@ -66,54 +66,44 @@ impl Table<'_> {
                 visit(line, Item::Skipped("precedes the header row"));
             }
         }
-        let mut line = head.matches('\n').count() + 1;
-        while !body.is_empty() {
-            let (item, rest) = match self.split(body) {
-                Ok((record, rest)) if record.repeats_header() => {
-                    (Some(Item::Skipped("repeats the header row")), rest)
+        let lines_before = head.matches('\n').count();
+        for row in csv_record::rows(body, self.header.separator, self.options.dialect) {
+            let line = lines_before + row.line;
+            let item = match row.cells.map(|cells| Record { table: self, cells }) {
+                Ok(record) if record.repeats_header() => {
+                    Some(Item::Skipped("repeats the header row"))
                 }
-                Ok((record, _)) if is_detected && self.header.is_another(&record.cells) => {
+                Ok(record) if is_detected && self.header.is_another(&record.cells) => {
                     return Err(format!(
                         "line {line} looks like the header row of another table; split the file, \
                          or specify --header-line"
                     ));
                 }
-                Ok((record, rest)) => {
-                    let source = &body[..body.len() - rest.len()];
-                    (record.classify(source, line), rest)
-                }
-                Err(reason) => (
-                    Some(Item::Failed(reason.to_owned())),
-                    body.split_once('\n').map_or("", |(_, rest)| rest),
-                ),
+                Ok(record) => record.classify(row.source, line),
+                Err(reason) => Some(Item::Failed(reason.to_owned())),
             };
             if let Some(item) = item {
                 visit(line, item);
             }
-            line += body[..body.len() - rest.len()].matches('\n').count();
-            body = rest;
         }
         Ok(())
     }
 
-    fn split<'t>(&self, text: &'t str) -> Result<(Record<'_>, &'t str), &'static str> {
-        let (cells, rest) = match (self.options.dialect, self.header.separator) {
-            (Some(Dialect::Sql), '\t') => csv_record::read_escaped(text),
-            (_, separator) => csv_record::read(text, separator)?,
-        };
-        Ok((Record { table: self, cells }, rest))
+    fn first_record(&self, text: &str) -> Option<Record<'_>> {
+        let row = csv_record::rows(text, self.header.separator, self.options.dialect).next()?;
+        Some(Record { table: self, cells: row.cells.ok()? })
     }
 
     /// True if a line above the header row could be one of the rows in `body`.
     fn resembles_body(&self, line: &str, body: &str) -> bool {
-        let Ok((record, _)) = self.split(line) else {
+        let Some(record) = self.first_record(line) else {
             return false;
         };
         let is_wide = record.cells.len() >= self.header.titles.len();
         if Address::parse(record.user()).is_ok() {
             return is_wide || self.header.index(Column::Address) == Some(0);
         }
-        let has_addresses = (self.split(body)).is_ok_and(|(first, _)| first.user().contains('@'));
+        let has_addresses = self.first_record(body).is_some_and(|first| first.user().contains('@'));
         self.has_domain && !has_addresses && is_wide && record.filled() > 1
     }
 
@@ -135,7 +125,7 @@ impl Table<'_> {
 
 impl<'a> Record<'a> {
     /// Trimmed content of a cell, unless it is empty or the table lacks the column.
-    pub(crate) fn get(&self, column: Column) -> Option<&str> {
+    pub(super) fn get(&self, column: Column) -> Option<&str> {
         self.value(self.table.header.index(column)?)
     }
 
@@ -145,7 +135,7 @@ impl<'a> Record<'a> {
     }
 
     /// Content of the address column.
-    pub(crate) fn user(&self) -> &str {
+    pub(super) fn user(&self) -> &str {
         self.get(Column::Address).unwrap_or_default()
     }
 
@@ -158,7 +148,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the password with its spaces. `is_plaintext` is true if any text can be a password.
-    pub(crate) fn password(&self, is_plaintext: bool) -> Result<&str, String> {
+    pub(super) fn password(&self, is_plaintext: bool) -> Result<&str, String> {
         let header = self.table.header;
         let at = header.index(Column::Password);
         let Some((at, cell)) = at.and_then(|at| Some((at, self.cells.get(at)?))) else {
@@ -325,9 +315,7 @@ impl<'a> Record<'a> {
 
     fn repeats_header(&self) -> bool {
         let titles = self.table.header.titles.iter().map(String::as_str);
-        // Files that were joined have a byte order mark before each header.
-        let cells = self.cells.iter().map(Cell::trimmed);
-        cells.map(|cell| cell.trim_start_matches('\u{feff}')).eq(titles)
+        self.cells.iter().map(Cell::trimmed).eq(titles)
     }
 
     fn cell(&self, column: Column) -> Option<&Cell> {

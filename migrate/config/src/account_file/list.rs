@@ -3,23 +3,18 @@
 //! Without a header row, a line is an address, or an address and a password. No error quotes a cell:
 //! in a damaged row, any of them may be a password.
 
-use std::{collections::HashMap, path::Path};
+use std::collections::HashMap;
 
 use mailrook_admin_api::{MigrationAccount, MigrationExceptions, Secret};
 use mailrook_foreign_hashes::is_supported_scheme;
 use mailrook_types::Address;
 
-use crate::{
-    CliError,
-    account_import::{
-        self, csv_record,
-        header::{ADDRESS_NAMES, Column, Header, Names, SEPARATORS},
-        options::{CommentedRows, FormatOptions},
-        table::{COMMENT, Item, Record, Table},
-        text,
-        values::is_formula_error,
-    },
-    output::Output,
+use super::{
+    csv_record, decode,
+    header::{ADDRESS_NAMES, Column, Header, Names, SEPARATORS},
+    options::{CommentedRows, FormatOptions},
+    table::{COMMENT, Item, Record, Table},
+    values::{is_formula_error, resembles_crypt},
 };
 
 /// Maximum number of invalid lines that an error lists.
@@ -34,38 +29,25 @@ const NAMES: Names = &[
     ),
 ];
 
-/// Content of a file.
+/// Accounts that a `migrate` command applies to.
 #[derive(Debug, Default)]
-struct List {
-    accounts: Vec<MigrationAccount>,
+pub struct AccountList {
+    /// Each account once.
+    pub accounts: Vec<MigrationAccount>,
     /// Line numbers, each with a reason.
-    skipped: Vec<(usize, &'static str)>,
+    pub skipped: Vec<(usize, &'static str)>,
 }
 
-/// Reads an account list, which must not be empty. The path `-` means standard input.
-pub(super) fn read(
-    path: &Path,
-    options: &FormatOptions,
-    output: Output,
-) -> Result<Vec<MigrationAccount>, CliError> {
-    let bytes = account_import::read(path).map_err(|error| error.to_string());
-    let list = bytes.and_then(|bytes| parse(&bytes, options));
-    let list = list.map_err(|why| CliError::Refused(format!("{}: {why}", path.display())))?;
-    for (line, reason) in list.skipped {
-        output.warn(&format!("{}: skipped line {line}: {reason}", path.display()));
-    }
-    Ok(list.accounts)
-}
-
-fn parse(bytes: &[u8], options: &FormatOptions) -> Result<List, String> {
-    let text = text::decode_as(bytes, options.encoding)?;
-    let (mut list, mut errors, mut positions) = (List::default(), Vec::new(), HashMap::new());
-    for (number, row) in rows(&text.content, options, &mut list.skipped)? {
+/// Parses a list of accounts.
+///
+/// # Errors
+/// Fails if the list is empty, or any row is invalid.
+pub fn parse_list(bytes: &[u8], options: &FormatOptions) -> Result<AccountList, String> {
+    let text = decode(bytes, options)?;
+    let (mut list, mut errors, mut positions) =
+        (AccountList::default(), Vec::new(), HashMap::new());
+    for (number, row) in rows(&text, options, &mut list.skipped)? {
         let added = row.and_then(|account| {
-            let login = account.login.as_deref().unwrap_or_default();
-            let password = account.password.as_ref().map_or("", Secret::reveal);
-            text.check_encoding(&format!("{}{login}", account.user), "")?;
-            text.check_password(password)?;
             let at: usize =
                 *(positions.entry(account.user.to_lowercase())).or_insert(list.accounts.len());
             match list.accounts.get(at) {
@@ -161,7 +143,8 @@ fn check_spaces<'a>(password: &'a str, options: &FormatOptions) -> Result<&'a st
 fn from_line(line: &str, is_padded: bool, options: &FormatOptions) -> Parsed {
     // An address has no separator, so the first one in the line is the right one.
     let separator = line.chars().find(|c| SEPARATORS.contains(c));
-    let (cells, _) = csv_record::read(line, separator.unwrap_or(','))?;
+    let row = csv_record::rows(line, separator.unwrap_or(','), None).next();
+    let cells = row.ok_or("the row is empty")?.cells?;
     let password = match cells.get(1) {
         Some(cell) if cell.is_quoted || options.dialect.is_some() => cell.text.as_str(),
         Some(cell) if is_padded => check_spaces(cell.text.trim_start(), options)?,
@@ -197,24 +180,23 @@ fn plaintext(cell: &str) -> Result<Option<&str>, &'static str> {
         let is_allowed = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || "-.".contains(c);
         name.len() >= 3 && name.chars().all(is_allowed)
     };
-    let is_crypt = cell.starts_with('$') && cell.matches('$').count() >= 3 && cell.len() > 26;
     match cell.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
         Some(("PLAIN" | "CLEAR" | "CLEARTEXT", password)) => Ok(Some(password)),
         Some((scheme, _)) if is_scheme(scheme) => match is_supported_scheme(scheme) {
             true => Ok(None),
             false => Err("the password may be a hash; remove it, or put {PLAIN} before it"),
         },
-        _ => Ok((!is_crypt && !cell.is_empty()).then_some(cell)),
+        _ => Ok((!resembles_crypt(cell) && !cell.is_empty()).then_some(cell)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::account_import::generated::{self, Sheet};
+    use crate::account_file::generated::{self, Sheet};
 
     fn accounts(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
-        parse(bytes, &FormatOptions::default()).map(|list| list.accounts)
+        parse_list(bytes, &FormatOptions::default()).map(|list| list.accounts)
     }
 
     fn parsed(bytes: &[u8]) -> Vec<String> {
@@ -246,7 +228,7 @@ mod tests {
         assert!(accounts(file).unwrap_err().contains("line 3"));
         let options =
             FormatOptions { commented_rows: Some(CommentedRows::Skip), ..FormatOptions::default() };
-        let list = parse(file, &options).unwrap();
+        let list = parse_list(file, &options).unwrap();
         assert_eq!((list.accounts.len(), list.skipped), (1, vec![(3, COMMENT)]));
     }
 
@@ -260,7 +242,8 @@ mod tests {
                 let password = account.password.as_ref().map_or("", Secret::reveal);
                 format!("{} {password}", account.user)
             };
-            match accounts(&sheet.bytes) {
+            let options = FormatOptions { encoding: sheet.options.encoding, ..Default::default() };
+            match parse_list(&sheet.bytes, &options).map(|list| list.accounts) {
                 Ok(found) => {
                     assert_eq!(Vec::from_iter(found.iter().map(shown)), expected, "seed {seed}")
                 }
@@ -269,7 +252,7 @@ mod tests {
                     assert!(sheet.lines.iter().any(is_named), "seed {seed}: {error}");
                 }
             }
-            let found = parse(&sheet.bytes, &sheet.options).unwrap().accounts;
+            let found = parse_list(&sheet.bytes, &sheet.options).unwrap().accounts;
             assert_eq!(Vec::from_iter(found.iter().map(shown)), expected, "seed {seed}");
         }
     }

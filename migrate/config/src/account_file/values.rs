@@ -1,11 +1,12 @@
 //! Parsing of addresses, passwords, quotas and flags in the forms that people and databases use.
 
-use mailrook_admin_api::{ImportedSecret, Secret};
+use mailrook_admin_api::{
+    ImportedSecret, Secret,
+    new_address::{self, NewAddressError},
+};
 use mailrook_config::ByteSize;
 use mailrook_foreign_hashes::{ForeignHashError, ImportedPassword, is_supported_scheme};
 use mailrook_types::{Address, Domain};
-
-use crate::new_address::{self, NewAddressError};
 
 /// Cell values that mean "no limit".
 const UNLIMITED: [&str; 6] = ["0", "-1", "none", "unlimited", "unbegrenzt", "∞"];
@@ -104,7 +105,7 @@ pub(super) fn proxy_addresses(mut list: &str) -> Vec<&str> {
 
 /// True for a spreadsheet's error value, such as `#N/A` or `#REF!`, in English, German,
 /// French or Spanish.
-pub(crate) fn is_formula_error(cell: &str) -> bool {
+pub(super) fn is_formula_error(cell: &str) -> bool {
     let names = "#N/A #REF! #VALUE! #NAME? #DIV/0! #NUM! #NULL! #NV #BEZUG! #WERT! #ZAHL! \
                  #NOM? #VALEUR! #NOMBRE! #N/D #¡REF! #¡VALOR! #¿NOMBRE? #ERROR!";
     names.split(' ').any(|name| name == cell.trim())
@@ -117,6 +118,12 @@ pub(super) fn is_rounded_number(cell: &str) -> bool {
             && exponent.len() == 2
             && exponent.parse::<u8>().is_ok()
     })
+}
+
+/// True if a cell has the shape of a crypt(3) hash, which may be locked or of an unknown scheme.
+pub(super) fn resembles_crypt(cell: &str) -> bool {
+    let hash = cell.trim_start_matches('!');
+    hash.starts_with('$') && hash.matches('$').count() >= 3 && hash.len() > 26
 }
 
 /// Parses a password field. `user` is the login name as it appears in the file.
@@ -218,5 +225,30 @@ pub(super) fn is_disabled(text: &str, yes_disables: bool) -> Result<bool, String
         word if ENABLED.contains(&word) => Ok(false),
         word if DISABLED.contains(&word) => Ok(true),
         _ => Err(format!("the state {text:?} is neither yes nor no")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotas_are_read_or_refused_but_never_guessed() {
+        for (text, unit, bytes) in [
+            ("5G", None, Some(5 << 30)),
+            ("1,5 GB", None, Some(1_500_000_000)),
+            ("1.024.000", Some("B"), Some(1_024_000)),
+            ("1,024", Some("B"), Some(1_024)),
+            ("1 024", Some("MB"), Some(1_024_000_000)),
+            ("1,024.5", Some("KB"), Some(1_024_500)),
+            ("Unlimited", None, Some(0)),
+            ("1,024", Some("MB"), None),
+            ("1,02E+09", Some("B"), None),
+            ("500", None, None),
+            ("-5GB", None, None),
+            ("lots", Some("B"), None),
+        ] {
+            assert_eq!(quota(text, unit).ok(), bytes, "{text}");
+        }
     }
 }

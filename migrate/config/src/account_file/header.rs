@@ -6,19 +6,19 @@ use super::{
     values,
 };
 
-pub(crate) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// Number of lines to search for the header row, which title lines may precede.
 const HEADER_LINES_MAX: usize = 20;
 
-pub(crate) const ADDRESS_NAMES: &str = "address emailaddress email mailaddress primaryemail emailadresse \
+pub(super) const ADDRESS_NAMES: &str = "address emailaddress email mailaddress primaryemail emailadresse \
      mailadresse adresseemail courriel correo correoelectrónico mail username user account \
      mailbox userprincipalname login benutzername benutzer utilisateur usuario adresse source alias";
 
 /// Accepted names of each column, without case or punctuation; the preferred name is first.
-pub(crate) type Names = &'static [(Column, &'static str)];
+pub(super) type Names = &'static [(Column, &'static str)];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Column {
+pub(super) enum Column {
     Address,
     Domain,
     Name,
@@ -41,7 +41,7 @@ pub(crate) enum Column {
 }
 
 /// Layout of a table.
-pub(crate) struct Header {
+pub(super) struct Header {
     pub(super) line: usize,
     pub(super) separator: char,
     pub(super) titles: Vec<String>,
@@ -60,7 +60,7 @@ pub(crate) struct Header {
 impl Header {
     /// Chooses the line and separator that yield the most known column names. The search stops at
     /// the first address after a candidate row. `has_domain` is true if users need no domain.
-    pub(crate) fn find(
+    pub(super) fn find(
         text: &str,
         known: Names,
         options: &FormatOptions,
@@ -129,9 +129,10 @@ impl Header {
         known: Names,
         assigned: &[(Column, &str)],
     ) -> Option<Header> {
-        let (cells, body) = csv_record::read(&text[start..], separator).ok()?;
-        let body_start = text.len() - body.len();
-        let row = &text[start..body_start];
+        let first =
+            csv_record::rows(&text[start..], separator, None).next().filter(|row| row.line == 1)?;
+        let (cells, row) = (first.cells.ok()?, first.source);
+        let body_start = start + row.len();
         let titles = Vec::from_iter(cells.iter().map(|cell| cell.trimmed().to_owned()));
         if row.contains('@') || titles.iter().all(|title| title.contains(':')) {
             return None;

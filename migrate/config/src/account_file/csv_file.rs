@@ -2,7 +2,7 @@
 //! `alias`, `alias_domain` and `vacation`.
 
 use chrono::{DateTime, Local, NaiveDateTime};
-use mailrook_admin_api::{ImportedAccount, VacationInfo};
+use mailrook_admin_api::{ImportedAccount, ImportedSecret, VacationInfo};
 use mailrook_types::{Address, Domain, Timestamp};
 
 use super::{
@@ -179,7 +179,10 @@ impl Cells<'_> {
             (None, given, surname) => [given, surname],
         };
         let parts: Vec<&str> = parts.into_iter().flatten().collect();
-        (!parts.is_empty()).then(|| parts.join(" "))
+        let name = parts.join(" ");
+        // The console's export puts an apostrophe before a name that a spreadsheet would evaluate.
+        let formula = name.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@']));
+        (!name.is_empty()).then(|| formula.unwrap_or(&name).to_owned())
     }
 
     fn is_disabled(&self) -> Result<bool, String> {
@@ -205,6 +208,18 @@ impl Cells<'_> {
         let password = self.record.password(self.defaults.is_plaintext())?;
         let scheme = self.defaults.scheme.as_deref();
         account.password = values::password(password, scheme, user)?;
+        let title = self.header.index(Column::Password).map(|at| self.header.names[at].as_str());
+        if matches!(account.password, Some(ImportedSecret::Plaintext(_)))
+            && !password.starts_with('{')
+            && self.defaults.format.dialect.is_none()
+            && (matches!(title, Some("passwordhash" | "hash" | "crypt"))
+                || values::resembles_crypt(password))
+        {
+            return Err(
+                "the password seems to be a hash; if it is plaintext, specify --dialect csv"
+                    .to_owned(),
+            );
+        }
         let quota = self.get(Column::Quota).map(|text| values::quota(text, self.quota_unit));
         account.quota_bytes = quota.transpose()?;
         account.quota_messages = self.get(Column::Messages).map(values::count).transpose()?;

@@ -8,13 +8,13 @@ use mailrook_admin_api::{ImportResult, ImportedSecret};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
-    Defaults, Entry,
+    Defaults, Entry, decode,
     header::SEPARATORS,
     options::{CommentedRows, Dialect, FormatOptions},
-    parse, text,
+    parse,
 };
 
-pub(crate) const SEEDS: u64 = 300;
+pub(super) const SEEDS: u64 = 300;
 
 const PIECES: [&str; 17] = [
     "#", "#1", "\"", "'", ",", ";", "|", "a\tb", "a b", "\\", "=", "-", "!k", "sep=", "z@y.test",
@@ -27,19 +27,19 @@ const TITLES: [[&str; 4]; 3] = [
     ["Courriel", "Mot de passe", "Nom", "Remarque"],
 ];
 
-pub(crate) struct Person {
-    pub(crate) address: String,
-    pub(crate) password: String,
+pub(super) struct Person {
+    pub(super) address: String,
+    pub(super) password: String,
     name: String,
 }
 
 /// Generated file.
-pub(crate) struct Sheet {
-    pub(crate) bytes: Vec<u8>,
+pub(super) struct Sheet {
+    pub(super) bytes: Vec<u8>,
     /// First line of each record.
-    pub(crate) lines: Vec<usize>,
+    pub(super) lines: Vec<usize>,
     /// Options that leave nothing to guess.
-    pub(crate) options: FormatOptions,
+    pub(super) options: FormatOptions,
 }
 
 struct Writer {
@@ -52,7 +52,7 @@ struct Writer {
 }
 
 impl Sheet {
-    pub(crate) fn of_people(seed: u64) -> (Vec<Person>, Sheet) {
+    pub(super) fn of_people(seed: u64) -> (Vec<Person>, Sheet) {
         let mut writer = Writer::new(seed);
         let people = writer.people();
         let mut rows = vec![writer.pick(&TITLES).map(str::to_owned).to_vec()];
@@ -65,10 +65,10 @@ impl Sheet {
 
     /// Asserts that each line has its `expected` record, or has failed if it `may_fail`.
     fn check(&self, seed: u64, format: FormatOptions, expected: &[String], may_fail: bool) {
-        let text = text::decode_as(&self.bytes, format.encoding).unwrap();
+        let text = decode(&self.bytes, &format).unwrap();
         let defaults = plaintext_defaults(format);
-        let context = format!("seed {seed}:\n{}", text.content);
-        let rows = parse(&text, &defaults).expect(&context).rows;
+        let context = format!("seed {seed}:\n{text}");
+        let rows = parse(&self.bytes, &defaults).expect(&context).rows;
         let lines = Vec::from_iter(rows.iter().map(|row| row.line));
         assert_eq!(lines, self.lines, "{context}");
         for (row, expected) in rows.iter().zip(expected) {
@@ -84,7 +84,13 @@ impl Sheet {
     fn check_with_and_without_options(mut self, seed: u64, expected: &[String]) {
         let options = std::mem::take(&mut self.options);
         let may_fail = !Writer::new(seed).is_ordinary;
-        self.check(seed, FormatOptions::default(), expected, may_fail);
+        let encoding = options.encoding.filter(|_| may_fail);
+        self.check(
+            seed,
+            FormatOptions { encoding, ..FormatOptions::default() },
+            expected,
+            may_fail,
+        );
         self.check(seed, options, expected, false);
     }
 }
@@ -268,12 +274,12 @@ fn damaged_files_yield_rows_at_their_lines_and_no_account_twice() {
             bytes = [&bytes[..start], &inserted[..], &bytes[end..]].concat();
         }
         for format in [FormatOptions::default(), options] {
-            let Ok(text) = text::decode_as(&bytes, format.encoding) else {
+            let Ok(text) = decode(&bytes, &format) else {
                 continue;
             };
-            let lines = Vec::from_iter(text.content.lines());
+            let lines = Vec::from_iter(text.lines());
             let mut accounts = HashSet::new();
-            for row in parse(&text, &plaintext_defaults(format)).unwrap_or_default().rows {
+            for row in parse(&bytes, &plaintext_defaults(format)).unwrap_or_default().rows {
                 assert!(!lines[row.line - 1].is_empty(), "seed {seed}: {row:?}");
                 if let (Entry::Account(account), None) = (&row.entry, &row.outcome) {
                     assert!(accounts.insert(account.address.to_lowercase()), "seed {seed}");

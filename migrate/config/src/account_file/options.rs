@@ -5,39 +5,43 @@ use encoding_rs::Encoding;
 
 // No doc comment, because clap would show it as the description of each command.
 #[derive(Debug, Default, Args)]
-pub(crate) struct FormatOptions {
+pub struct FormatOptions {
     /// Encoding of the file, such as windows-1250 or shift_jis
-    #[arg(long, value_parser = encoding, value_name = "NAME", requires = "file")]
-    pub(crate) encoding: Option<&'static Encoding>,
+    #[arg(long, value_parser = parse_encoding, value_name = "NAME", requires = "file")]
+    pub encoding: Option<&'static Encoding>,
     /// Origin of the table: csv takes cells literally, and sql reads NULL and backslash escapes
     #[arg(long, value_enum, requires = "file")]
-    pub(crate) dialect: Option<Dialect>,
+    pub dialect: Option<Dialect>,
     /// Line number of the header row
     #[arg(long, value_name = "N", requires = "file")]
-    pub(crate) header_line: Option<usize>,
+    pub header_line: Option<usize>,
     /// Read a field from the column with this title or number, or from none if the title is empty
     #[arg(long = "column", value_parser = assignment, value_name = "FIELD=TITLE", requires = "file")]
-    pub(crate) columns: Vec<(String, String)>,
+    pub columns: Vec<(String, String)>,
     /// Treatment of rows that begin with #
     #[arg(long, value_enum, value_name = "ACTION", requires = "file")]
-    pub(crate) commented_rows: Option<CommentedRows>,
+    pub commented_rows: Option<CommentedRows>,
 }
 
 /// Conventions of the program that wrote a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Dialect {
+pub enum Dialect {
     Csv,
     Sql,
 }
 
 /// Treatment of a record that begins with `#`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum CommentedRows {
+pub enum CommentedRows {
     Skip,
     Read,
 }
 
-fn encoding(label: &str) -> Result<&'static Encoding, String> {
+/// Parses the name of an encoding.
+///
+/// # Errors
+/// Fails if the name is unknown.
+pub fn parse_encoding(label: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label_no_replacement(label.as_bytes())
         .ok_or_else(|| "expected an encoding such as windows-1252, macintosh or gbk".to_owned())
 }

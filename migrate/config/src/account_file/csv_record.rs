@@ -1,0 +1,144 @@
+//! Splits a table into rows and cells (RFC 4180 §2).
+//!
+//! The csv crate accepts an unclosed quote, and reads `"a"b` as `ab`. A cell may be a password, so
+//! a row fails unless its cells, written again, give its text.
+
+use std::iter;
+
+use csv::{ReaderBuilder, StringRecord};
+
+use super::options::Dialect;
+
+const UNCLOSED: &str = "a double quote is not closed, or does not enclose the whole cell; double \
+                        the quotes within a quoted cell, or specify --dialect sql for mysql --batch";
+const HIDES_ROWS: &str = "a double quote is not closed, and hides the following rows";
+
+/// Maximum number of times that the lines after an unclosed quote are read again.
+const RESTARTS_MAX: usize = 100;
+
+/// Content of a cell, without the quotes around it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Cell {
+    pub(super) text: String,
+    pub(super) is_quoted: bool,
+}
+
+/// Row that is not an empty line.
+pub(super) struct Row<'t> {
+    /// Number of the row's first line.
+    pub(super) line: usize,
+    /// Text of the row, with its line end.
+    pub(super) source: &'t str,
+    /// At least one cell.
+    pub(super) cells: Result<Vec<Cell>, &'static str>,
+}
+
+impl Cell {
+    pub(super) fn trimmed(&self) -> &str {
+        self.text.trim()
+    }
+}
+
+/// Reads the rows of a text with LF line ends. A row with an unclosed quote ends with its first line.
+pub(super) fn rows(
+    text: &str,
+    separator: char,
+    dialect: Option<Dialect>,
+) -> impl Iterator<Item = Row<'_>> {
+    // `mysql --batch` and PostgreSQL's `COPY` have escapes instead of quotes.
+    let has_escapes = dialect == Some(Dialect::Sql) && separator == '\t';
+    let mut builder = ReaderBuilder::new();
+    builder.delimiter(separator as u8).has_headers(false).flexible(true).quoting(!has_escapes);
+    let (mut reader, mut record) = (builder.from_reader(text.as_bytes()), StringRecord::new());
+    let (mut rest, mut next_line, mut restarts) = (text, 1, 0);
+    iter::from_fn(move || {
+        let start = reader.position().byte();
+        // The text is in memory and valid UTF-8, so reading cannot fail.
+        reader.read_record(&mut record).ok().filter(|has_row| *has_row)?;
+        let read = &rest[..(reader.position().byte() - start) as usize];
+        let mut source = read.trim_start_matches('\n');
+        let empty_lines = read.len() - source.len();
+        let mut cells = match has_escapes {
+            true => Ok(record.iter().map(unescape).collect()),
+            false => check_quotes(&record, source, separator),
+        };
+        let first_line = source.split_inclusive('\n').next().unwrap_or_default();
+        if cells.is_err() && first_line.len() < source.len() {
+            restarts += 1;
+            if restarts > RESTARTS_MAX {
+                cells = Err(HIDES_ROWS);
+            } else {
+                source = first_line;
+                reader = builder.from_reader(&rest.as_bytes()[empty_lines + source.len()..]);
+            }
+        }
+        let line = next_line + empty_lines;
+        next_line = line + source.matches('\n').count();
+        rest = &rest[empty_lines + source.len()..];
+        Some(Row { line, source, cells })
+    })
+}
+
+fn check_quotes(
+    record: &StringRecord,
+    mut source: &str,
+    separator: char,
+) -> Result<Vec<Cell>, &'static str> {
+    let mut cells = Vec::new();
+    for text in record {
+        let is_quoted = source.starts_with('"');
+        let written = match is_quoted {
+            true => format!("\"{}\"", text.replace('"', "\"\"")),
+            false => text.to_owned(),
+        };
+        source = source.strip_prefix(written.as_str()).ok_or(UNCLOSED)?.trim_prefix(separator);
+        // The csv crate takes a quote after a space as text.
+        cells.push(match text.trim_matches(' ').strip_prefix('"').filter(|_| !is_quoted) {
+            Some(padded) => {
+                let text = padded.strip_suffix('"').filter(|text| !text.contains('"'));
+                Cell { text: text.ok_or(UNCLOSED)?.to_owned(), is_quoted: true }
+            }
+            None => Cell { text: text.to_owned(), is_quoted },
+        });
+    }
+    Ok(cells)
+}
+
+fn unescape(cell: &str) -> Cell {
+    let parts = cell.split("\\\\").map(|part| part.replace("\\t", "\t").replace("\\n", "\n"));
+    Cell { text: Vec::from_iter(parts).join("\\"), is_quoted: false }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_quoted_cell_reads_back_unchanged() {
+        let pieces = ["", "ä", "\"", ",", "\n", " "];
+        for number in 0..6_usize.pow(4) {
+            let cell = [1, 6, 36, 216].map(|unit| pieces[number / unit % 6]).concat();
+            let text = format!("\"{0}\",\"{0}\"\nnext", cell.replace('"', "\"\""));
+            let found = Vec::from_iter(rows(&text, ',', None));
+            assert_eq!(found[0].cells, Ok(vec![Cell { text: cell, is_quoted: true }; 2]));
+            assert_eq!((found[1].line, found[1].source), (text.lines().count(), "next"));
+        }
+    }
+
+    #[test]
+    fn misplaced_quote_fails_only_its_own_line() {
+        for bad in ["\"a", "\"a\"b", "\"a\"b\"", "\"a\"\"", "x, \"a,b\""] {
+            let text = format!("\n{bad}\n\nc\n\"d\"\n");
+            let found = rows(&text, ',', None).map(|row| (row.line, row.cells.is_ok()));
+            assert_eq!(Vec::from_iter(found), [(2, false), (4, true), (5, true)], "{bad}");
+        }
+    }
+
+    #[test]
+    fn endless_unclosed_quotes_are_not_read_again_and_again() {
+        let text = "a\",\"b\n".repeat(1_000);
+        let found = Vec::from_iter(rows(&text, ',', None));
+        assert_eq!(found.len(), RESTARTS_MAX + 1);
+        assert_eq!(found[RESTARTS_MAX].cells, Err(HIDES_ROWS));
+    }
+}
