@@ -65,14 +65,7 @@ impl ForeignPasswords {
         }
     }
 
-    /// Adds the service that checks the passwords of synced accounts.
-    #[must_use]
-    pub fn with_ldap(self, ldap: LdapLogins) -> ForeignPasswords {
-        self.set_ldap(Some(ldap));
-        self
-    }
-
-    /// Replaces or removes that service, with its cache.
+    /// Replaces or removes the service that checks the passwords of synced accounts, with its cache.
     pub fn set_ldap(&self, ldap: Option<LdapLogins>) {
         *self.ldap.write() = ldap.map(Arc::new);
     }

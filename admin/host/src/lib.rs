@@ -20,4 +20,4 @@ pub use error::AdminError;
 pub use folder_restore::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 pub use migration::MigrationHost;
 pub use sessions::{AccountLoads, SessionHost};
-pub use site_settings::{NodeSettingsReport, NodeSettingsState, SettingOverride, SiteSettingsHost};
+pub use site_settings::{NodeSettingsReport, NodeSettingsState, SiteSettingsHost};

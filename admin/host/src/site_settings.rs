@@ -1,6 +1,7 @@
 //! Interface to the nodes that apply the site settings.
 
 use futures::future::BoxFuture;
+use mailrook_admin_api::SettingOverrideInfo;
 use mailrook_config::{Config, ConfigSource, SiteSettings};
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +33,7 @@ pub struct NodeSettingsReport {
     /// Outcome.
     pub state: NodeSettingsState,
     /// Stored settings that the node sets itself.
-    pub overrides: Vec<SettingOverride>,
+    pub overrides: Vec<SettingOverrideInfo>,
 }
 
 /// Outcome of applying the site settings on a node.
@@ -47,15 +48,4 @@ pub enum NodeSettingsState {
     Refused(String),
     /// The node did not respond, for this reason.
     Unreachable(String),
-}
-
-/// Stored setting that a node sets itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SettingOverride {
-    /// Name of the setting.
-    pub name: String,
-    /// Path of the file, or name of the variable.
-    pub origin: String,
-    /// True if the node lists the setting in `cluster.may_differ`.
-    pub may_differ: bool,
 }

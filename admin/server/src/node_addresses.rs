@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_auth::BoundSetting;
-use mailrook_config::{Config, RewriteConfig, SmtpClientConfig};
+use mailrook_config::{Config, RewriteConfig};
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
@@ -41,9 +41,6 @@ pub struct NodeAddresses {
     /// Addresses in all settings, each after its setting's name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named: Vec<(String, Address)>,
-    /// `[[smtp_client]]`, which is not published.
-    #[serde(skip)]
-    pub smtp_clients: Vec<SmtpClientConfig>,
     /// `[[rewrite]]`, which is not published.
     #[serde(skip)]
     pub rewrites: Vec<RewriteConfig>,
@@ -72,7 +69,6 @@ impl NodeAddresses {
             local_mail_to: config.local.mail_to.clone(),
             rewritten: Vec::from_iter(rewritten),
             named: config.named_addresses(),
-            smtp_clients: config.smtp_client.clone(),
             rewrites: config.rewrite.clone(),
         }
     }
@@ -124,7 +120,6 @@ impl RequestHandler {
         let holds = self.address_holds();
         holds.bind_entries().await?;
         let (directory, mut own) = (&*self.directory, self.host.site_addresses());
-        own.smtp_clients.clear();
         own.rewrites.clear();
         // An oversized record would leave the masters unpublished.
         let mut bytes = 0;

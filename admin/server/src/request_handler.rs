@@ -119,7 +119,6 @@ pub trait ServerHost: Send + Sync + 'static {
             local_mail_to: None,
             rewritten: Vec::new(),
             named: Vec::new(),
-            smtp_clients: Vec::new(),
             rewrites: Vec::new(),
         }
     }
@@ -138,6 +137,10 @@ pub trait ServerHost: Send + Sync + 'static {
     /// True if a `[[rewrite]]` rule accepts recipients of this domain.
     fn rewrites_domain(&self, _domain: &Domain) -> bool {
         false
+    }
+    /// Returns the client table.
+    fn smtp_clients(&self) -> Vec<mailrook_config::SmtpClientConfig> {
+        Vec::new()
     }
     /// True if the mail of other hosts skips the filter, and so is not authenticated.
     fn has_trusted_hosts(&self) -> bool {

@@ -9,11 +9,10 @@ use mailrook_account_sync::{
 };
 use mailrook_admin_api::{
     AccountSyncReport, AdminReply, AdminRequest, MaskedSettings, NodeSettingsInfo,
-    NodeSettingsResult, Secret, SettingChange, SettingOverrideInfo, SettingsExport,
-    SettingsOutcome, SettingsRequest,
+    NodeSettingsResult, Secret, SettingChange, SettingsExport, SettingsOutcome, SettingsRequest,
 };
 use mailrook_admin_host::stored_settings::StoredSettings;
-use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
+use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState};
 use mailrook_config::{Environment, LdapConfig, SiteSettingChange, SiteSettings};
 use mailrook_ldap::{LdapClient, UserSource};
 use mailrook_types::Domain;
@@ -226,11 +225,5 @@ fn node_info(report: NodeSettingsReport, settings: &SiteSettings) -> NodeSetting
         NodeSettingsState::Refused(why) => (NodeSettingsResult::Refused, settings.mask_text(&why)),
         NodeSettingsState::Unreachable(why) => (NodeSettingsResult::Unreachable, why),
     };
-    let info = |SettingOverride { name, origin, may_differ }| SettingOverrideInfo {
-        name,
-        origin,
-        may_differ,
-    };
-    let overrides = report.overrides.into_iter().map(info).collect();
-    NodeSettingsInfo { node: report.node, result, detail, overrides }
+    NodeSettingsInfo { node: report.node, result, detail, overrides: report.overrides }
 }

@@ -582,7 +582,8 @@ impl Setup<'_> {
                 }
                 let mut missing = Vec::new();
                 for (name, value) in &shared.tables {
-                    for (key, file) in shared_settings::files(name, value) {
+                    for (key, file) in mailrook_config::named_files(name, value) {
+                        let file = PathBuf::from(file);
                         if !self.plan_secret(planned, &key, &file, has_prompted)? {
                             missing.push(file);
                         }

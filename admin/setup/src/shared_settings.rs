@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mailrook_config::{Config, SharedSettings};
+use mailrook_config::{Config, SharedSettings, named_files};
 use toml::{Table, Value};
 
 use super::{configuration, ports};
@@ -42,10 +42,11 @@ pub fn add(
         Some(why) => warnings.push(format!("listen.https was not copied: {why}")),
     }
     for (name, value) in shared.tables {
-        let mut needed = files(&name, &value).into_iter();
-        let missing = needed.find(|(_, file)| missing.contains(file));
+        let mut needed =
+            named_files(&name, &value).into_iter().map(|(_, file)| PathBuf::from(file));
+        let missing = needed.find(|file| missing.contains(file));
         let missing =
-            missing.map(|(_, file)| format!("{} must be copied from a member", file.display()));
+            missing.map(|file| format!("{} must be copied from a member", file.display()));
         let table = Table::from_iter([(name.clone(), value)]).to_string();
         let mut amended = format!("{text}\n# Copied from the cluster.\n{table}");
         if name == "acme" {
@@ -64,18 +65,6 @@ pub fn add(
         ));
     }
     warnings
-}
-
-/// Returns the files that a setting names, each after its key.
-pub fn files(name: &str, value: &Value) -> Vec<(String, PathBuf)> {
-    match value {
-        Value::Table(table) => {
-            table.iter().flat_map(|(key, value)| files(&format!("{name}.{key}"), value)).collect()
-        }
-        Value::Array(rows) => rows.iter().flat_map(|row| files(name, row)).collect(),
-        Value::String(file) if name.ends_with("_file") => vec![(name.to_owned(), file.into())],
-        _ => Vec::new(),
-    }
 }
 
 /// Reason why the server would not start with `text`, which extends the configuration `own`.

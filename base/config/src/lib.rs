@@ -112,7 +112,7 @@ pub use route_shaping::{MailRouteSender, MailRouteShaping, MessageRate};
 pub use search::SearchConfig;
 pub use shared_settings::SharedSettings;
 pub use sieve::{NamedTimeZone, SieveConfig, parse_time_zone};
-pub use site::{SiteSettingChange, SiteSettings};
+pub use site::{SiteSettingChange, SiteSettings, named_files};
 pub use smtp::{BareNewlineConfig, SmtpConfig};
 pub use smtp_client::{ClientPattern, ClientPreset, SigningDomain, SmtpClientConfig};
 pub use source::{ConfigSource, LocalOrigin};

@@ -227,18 +227,21 @@ impl SiteSettings {
 
     /// Returns the paths that the settings name, as written, each with its key.
     pub fn files(&self) -> Vec<(String, String)> {
-        let mut files = Vec::new();
-        for (name, text) in self.iter() {
-            let Ok(value) = text.parse::<Value>() else { continue };
-            let rows = value.as_array().into_iter().flatten().filter_map(Value::as_table);
-            let in_rows = rows.flatten().map(|(key, value)| (join_key(name, key), value));
-            for (key, value) in in_rows.chain([(name.to_owned(), &value)]) {
-                if key.ends_with("_file") {
-                    files.extend(value.as_str().map(|path| (key, path.to_owned())));
-                }
-            }
+        let values =
+            self.iter().filter_map(|(name, text)| Some((name, text.parse::<Value>().ok()?)));
+        values.flat_map(|(name, value)| named_files(name, &value)).collect()
+    }
+}
+
+/// Returns the paths in the value of a setting or table, as written, each with its key.
+pub fn named_files(name: &str, value: &Value) -> Vec<(String, String)> {
+    match value {
+        Value::Table(table) => {
+            table.iter().flat_map(|(key, value)| named_files(&join_key(name, key), value)).collect()
         }
-        files
+        Value::Array(rows) => rows.iter().flat_map(|row| named_files(name, row)).collect(),
+        Value::String(file) if name.ends_with("_file") => vec![(name.to_owned(), file.clone())],
+        _ => Vec::new(),
     }
 }
 

@@ -5,9 +5,9 @@
 
 use std::{fs::File, io, path::Path};
 
-use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_admin_api::{Finding, SettingOverrideInfo, Severity, Subsystem};
 use mailrook_admin_host::stored_settings::StoredSettings;
-use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState, SettingOverride};
+use mailrook_admin_host::{NodeSettingsReport, NodeSettingsState};
 use mailrook_config::{AgreementScope, Config, ConfigSource, SiteSettings};
 use mailrook_net::{load_secret, trusted_roots};
 use mailrook_oauth::TokenVerifier;
@@ -160,10 +160,10 @@ impl AppliedSettings {
     }
 
     /// Returns the stored settings that the node sets itself.
-    pub fn overrides(&self, config: &Config) -> Vec<SettingOverride> {
+    pub fn overrides(&self, config: &Config) -> Vec<SettingOverrideInfo> {
         let mut origins = self.source.origins();
         origins.retain(|name, _| self.stored.values.get(name).is_some());
-        let overrides = origins.into_iter().map(|(name, origin)| SettingOverride {
+        let overrides = origins.into_iter().map(|(name, origin)| SettingOverrideInfo {
             may_differ: config.cluster.may_differ.contains(&name),
             origin: origin.to_string(),
             name,

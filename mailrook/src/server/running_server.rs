@@ -625,6 +625,10 @@ impl ServerHost for RunningServer {
         self.config.read().login.default_domain.clone()
     }
 
+    fn smtp_clients(&self) -> Vec<mailrook_config::SmtpClientConfig> {
+        self.config.read().smtp_client.clone()
+    }
+
     fn has_trusted_hosts(&self) -> bool {
         self.config.read().has_trusted_hosts()
     }

@@ -34,7 +34,7 @@ pub(super) enum SettingsRequest {
 
 /// Settings of this node, shared by all that change or report them.
 pub(super) struct NodeSettings {
-    applied: RwLock<AppliedSettings>,
+    applied: RwLock<Arc<AppliedSettings>>,
     /// Serialises reloads. Readers do not wait for it, because a reload reads files.
     reloading: Mutex<()>,
     /// Held from a read of the directory until it is applied, so that revisions apply in order.
@@ -44,20 +44,20 @@ pub(super) struct NodeSettings {
 impl NodeSettings {
     pub fn new(applied: AppliedSettings) -> Arc<NodeSettings> {
         let (reloading, following) = Default::default();
-        Arc::new(NodeSettings { applied: RwLock::new(applied), reloading, following })
+        Arc::new(NodeSettings { applied: RwLock::new(Arc::new(applied)), reloading, following })
     }
 
     /// Returns the state after the last reload.
-    pub fn applied(&self) -> AppliedSettings {
-        self.applied.read().clone()
+    pub fn applied(&self) -> Arc<AppliedSettings> {
+        Arc::clone(&self.applied.read())
     }
 
     /// Runs one reload at a time.
     pub fn change<T>(&self, reload: impl FnOnce(&mut AppliedSettings) -> T) -> T {
         let _alone = self.reloading.lock();
-        let mut applied = self.applied();
+        let mut applied = Arc::unwrap_or_clone(self.applied());
         let result = reload(&mut applied);
-        *self.applied.write() = applied;
+        *self.applied.write() = Arc::new(applied);
         result
     }
 
@@ -96,7 +96,7 @@ impl RunningServer {
         let applied = match request {
             SettingsRequest::Check { candidate } => {
                 let running = self.running_config();
-                Ok(self.settings.applied().preview(candidate, |new| {
+                Ok(Arc::unwrap_or_clone(self.settings.applied()).preview(candidate, |new| {
                     reload::awaiting_restart(&reload::in_force(&running, new, false), new)
                 }))
             }
@@ -163,12 +163,12 @@ impl SiteSettingsHost for RunningServer {
     }
 
     fn last_read(&self) -> (u64, SiteSettings) {
-        let StoredSettings { revision, values } = self.settings.applied().stored;
+        let StoredSettings { revision, values } = self.settings.applied().stored.clone();
         (revision, values)
     }
 
     fn source(&self) -> ConfigSource {
-        self.settings.applied().source
+        self.settings.applied().source.clone()
     }
 
     fn running_config(&self) -> Config {

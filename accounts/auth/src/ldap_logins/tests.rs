@@ -88,9 +88,10 @@ impl Site {
         ldap.clock = Box::new(move || start.saturating_add(started.elapsed()));
         let front = Front::new(&self.cluster);
         let services = LoginServices {
-            foreign_passwords: Arc::new(ForeignPasswords::default().with_ldap(ldap)),
+            foreign_passwords: Arc::new(ForeignPasswords::default()),
             ..front.services
         };
+        services.foreign_passwords.set_ldap(Some(ldap));
         Node { cluster: front.cluster, tables, services }
     }
 

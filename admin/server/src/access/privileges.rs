@@ -161,7 +161,7 @@ impl ScopedHandler<'_> {
     /// rights exceed the scope. Other nodes publish no rights, so those are assumed to.
     async fn smtp_logins(&self) -> Result<Vec<Address>, AdminError> {
         let (directory, setting) = (&*self.handler.directory, BoundSetting::SmtpLogins);
-        let clients = self.handler.host.site_addresses().smtp_clients;
+        let clients = self.handler.host.smtp_clients();
         let mut named = self.handler.address_holds().in_configuration().await?;
         named.retain(|(name, _)| name == setting.name());
         let bindings = AccountBindings::read(setting, directory).await?;

@@ -254,9 +254,10 @@ impl Access {
         let services = LoginServices {
             cache: Arc::new(PasswordCache::new(10, Duration::from_secs(60)).unwrap()),
             tokens: Some(Arc::clone(tokens)),
-            foreign_passwords: Arc::new(ForeignPasswords::default().with_ldap(ldap)),
+            foreign_passwords: Arc::new(ForeignPasswords::default()),
             ..login_services()
         };
+        services.foreign_passwords.set_ldap(Some(ldap));
         let (watcher, registry) = (Arc::<RevocationWatcher>::default(), SessionRegistry::new());
         let browsers =
             BrowserLogins::new(services.clone(), store.clone(), store.clone(), watcher.clone());

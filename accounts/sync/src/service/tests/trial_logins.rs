@@ -27,8 +27,9 @@ async fn explaining(site: &Site) -> (Node, SyncService) {
         config: Arc::default(),
         app_password_uses: Arc::default(),
         history: Arc::default(),
-        foreign_passwords: Arc::new(ForeignPasswords::default().with_ldap(ldap)),
+        foreign_passwords: Arc::new(ForeignPasswords::default()),
     };
+    logins.foreign_passwords.set_ldap(Some(ldap));
     let service = SyncService::new(
         "n2".to_owned(),
         node.service.settings.clone(),

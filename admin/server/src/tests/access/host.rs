@@ -16,7 +16,7 @@ pub(in crate::tests) struct Host(
     pub(in crate::tests) Arc<Mutex<Vec<SessionInfo>>>,
     pub(in crate::tests) Arc<OnceLock<Tracer>>,
     pub(in crate::tests) Arc<Mutex<Vec<Address>>>,
-    pub(in crate::tests) Arc<Mutex<Option<crate::NodeAddresses>>>,
+    pub(in crate::tests) Arc<Mutex<Option<mailrook_config::Config>>>,
 );
 
 impl Host {
@@ -41,11 +41,18 @@ impl ServerHost for Host {
     }
 
     fn site_addresses(&self) -> crate::NodeAddresses {
-        self.3.lock().unwrap().clone().unwrap_or_else(|| crate::NodeAddresses {
-            node: "m1".to_owned(),
-            masters: self.2.lock().unwrap().clone(),
-            ..StillHost.site_addresses()
-        })
+        match &*self.3.lock().unwrap() {
+            Some(config) => crate::NodeAddresses::of(config),
+            None => crate::NodeAddresses {
+                node: "m1".to_owned(),
+                masters: self.2.lock().unwrap().clone(),
+                ..StillHost.site_addresses()
+            },
+        }
+    }
+
+    fn smtp_clients(&self) -> Vec<mailrook_config::SmtpClientConfig> {
+        self.3.lock().unwrap().iter().flat_map(|config| config.smtp_client.clone()).collect()
     }
 
     fn tracer(&self) -> Tracer {

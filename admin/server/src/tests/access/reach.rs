@@ -49,7 +49,6 @@ impl Site {
             local_mail_to: mail_to.map(address),
             rewritten: Vec::new(),
             named: Vec::new(),
-            smtp_clients: Vec::new(),
             rewrites: Vec::new(),
         };
         let put = policies::put(NodeAddresses::key(node), &published);

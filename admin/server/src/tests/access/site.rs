@@ -110,7 +110,7 @@ impl Site {
              [[tls.certificate]]\nchain = 'a'\nkey = 'b'\n"
         );
         let config = mailrook_config::Config::parse(&text, "/m.toml".as_ref()).unwrap();
-        *self.host.3.lock().unwrap() = Some(crate::NodeAddresses::of(&config));
+        *self.host.3.lock().unwrap() = Some(config);
     }
 
     /// Records the trace and the audit log until the recorder is stopped.

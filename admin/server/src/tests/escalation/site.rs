@@ -103,7 +103,6 @@ impl Site {
             local_mail_to: None,
             rewritten: Vec::new(),
             named: Vec::new(),
-            smtp_clients: Vec::new(),
             rewrites: Vec::new(),
         };
         let change = policies::put(NodeAddresses::key("m2"), &node);
