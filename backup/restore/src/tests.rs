@@ -42,8 +42,8 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Address, Domain, Feature, Flags, MailboxId, MailboxName, OperationId, Rights,
-    RightsUpdate, ShardId, StoreClientId, Timestamp, Uid, UidSet,
+    AccountId, Address, Domain, Flags, MailboxId, MailboxName, OperationId, Rights, RightsUpdate,
+    ShardId, StoreClientId, Timestamp, Uid, UidSet,
 };
 
 use super::{
@@ -118,7 +118,7 @@ impl TestCluster {
             operations: 0,
             until_ms: i64::MAX,
         };
-        cluster.meta(MetaCommand::RaiseFeatureLevel { to: Feature::RestoredUids.level() });
+        cluster.meta(MetaCommand::RaiseFeatureLevel { to: 11 });
         cluster.meta(MetaCommand::SetShards(vec![ONE, TWO]));
         let domain = Domain::parse("example.test").unwrap();
         cluster.meta(MetaCommand::AddDomain(domain));

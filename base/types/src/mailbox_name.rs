@@ -161,14 +161,6 @@ impl SpecialUse {
         SpecialUse::ALL.iter().find(matching).map(|(special_use, _)| *special_use)
     }
 
-    /// Feature that the cluster must have before a mailbox gets this use.
-    pub fn required_feature(special_use: Option<SpecialUse>) -> crate::Feature {
-        match special_use {
-            Some(SpecialUse::Scheduled) => crate::Feature::ScheduledMailbox,
-            _ => crate::Feature::Base,
-        }
-    }
-
     /// Attribute on the wire.
     pub fn attribute(self) -> &'static str {
         match self {

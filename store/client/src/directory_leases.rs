@@ -41,8 +41,7 @@ pub(crate) const LEASE: Duration = Duration::from_secs(2);
 /// does not grow with the number of nodes.
 const BARRIER_REUSE: Duration = Duration::from_millis(400);
 
-/// Request of the directory lease protocol. Requires [`Feature::ReadLeases`]. Variants
-/// are only ever appended.
+/// Request of the directory lease protocol. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum LeaseRequest {
     /// Asks the leader to grant a lease. The response is [`LeaseAnswer::Granted`].

@@ -37,7 +37,7 @@ pub enum PeerService {
     Sessions,
     /// Checking and applying the site settings.
     Settings,
-    /// The cold tier. Since [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    /// The cold tier.
     Cold,
 }
 

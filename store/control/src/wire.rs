@@ -36,8 +36,7 @@ pub(crate) enum ControlRequest {
     /// response is the certificate in PEM format.
     RenewCertificate(Vec<u8>),
     /// Like [`ControlRequest::DropReplica`], but a healthy replica is deleted instead of
-    /// quarantined. Carries the leader's commit position. Requires
-    /// [`Feature::ReplicaRemoval`](mailrook_types::Feature::ReplicaRemoval).
+    /// quarantined. Carries the leader's commit position.
     RemoveReplica(ShardId, CommitPosition),
     /// Opaque request for a [`PeerService`](crate::PeerService). The response is a
     /// `Result<Vec<u8>, RemoteError>`.
@@ -45,21 +44,17 @@ pub(crate) enum ControlRequest {
     /// Retired; keeps the indexes of the later variants.
     ReportToController(MemberListDigest),
     /// Requests the [`AddressClaims`](crate::address_book::AddressClaims) for the given nodes.
-    /// Requires [`Feature::AddressExchange`](mailrook_types::Feature::AddressExchange).
     Addresses(Vec<NodeId>),
     /// Retired; keeps the indexes of the later variants.
     ReportWithHealth(Option<MemberListDigest>),
     /// Requests a report followed by the node's health and a flag for its leader backoff. The
     /// controller adds the digest of the member list.
     ReportWithBackoff(Option<MemberListDigest>),
-    /// Like [`ControlRequest::Digest`], but of decoded chunks. Requires
-    /// [`Feature::ContentDigests`](mailrook_types::Feature::ContentDigests).
+    /// Like [`ControlRequest::Digest`], but of decoded chunks.
     ContentDigest(ShardId, u64),
-    /// Like [`ControlRequest::ReportWithBackoff`], followed by the node's disk usage. Requires
-    /// [`Feature::PlacementByBytes`](mailrook_types::Feature::PlacementByBytes).
+    /// Like [`ControlRequest::ReportWithBackoff`], followed by the node's disk usage.
     ReportWithUsage(Option<MemberListDigest>),
-    /// Read the primary's setting now, and save the mode. Requires
-    /// [`Feature::Standby`](mailrook_types::Feature::Standby).
+    /// Read the primary's setting now, and save the mode.
     FollowPrimary,
 }
 

@@ -490,8 +490,7 @@ pub(crate) struct BodyRecord {
     /// Time at which the body is deleted. Set while there are no references.
     pub expires_ms: Option<i64>,
     /// Digest of the chunks, which is part of their keys. Set for inline bodies with a codec of
-    /// [`Feature::BodyParts`](mailrook_types::Feature::BodyParts), whose bytes the hash does not
-    /// determine.
+    /// feature level 14, whose bytes the hash does not determine.
     #[serde(skip)]
     pub encoding: Option<[u8; 8]>,
 }

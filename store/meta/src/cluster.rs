@@ -66,11 +66,7 @@ impl ClusterSettings {
         )))
     }
 
-    /// Checks that the feature level allows nodes without a store. Call this before sending or
-    /// writing anything that older versions cannot read.
-    ///
-    /// # Errors
-    /// The feature level is too low.
+    /// Checks that the feature level allows nodes without a store.
     pub(crate) fn check_storeless_nodes(&self) -> Result<(), MetaRefusal> {
         if self.feature_level >= Feature::StorelessNodes.level() {
             return Ok(());

@@ -295,9 +295,7 @@ pub enum MetaCommand {
         paused: bool,
     },
     /// Like [`AnnounceNode`](MetaCommand::AnnounceNode), for a node without the store role. The
-    /// node must have no replicas left. Needs
-    /// [`Feature::StorelessNodes`](mailrook_types::Feature::StorelessNodes), as does
-    /// `JoinStorelessNode`.
+    /// node must have no replicas left.
     AnnounceStorelessNode {
         /// Description of the node.
         node: NodeDescription,
@@ -314,8 +312,7 @@ pub enum MetaCommand {
         roles: StorelessNodeRoles,
     },
     /// Turns an account's second factor on or off. While it is on, passwords without scopes are
-    /// valid only for [`CredentialScope::Browser`], which prompts for the second factor. Needs
-    /// [`Feature::AppPasswords`](mailrook_types::Feature::AppPasswords), as does the next command.
+    /// valid only for [`CredentialScope::Browser`], which prompts for the second factor.
     SetSecondFactor {
         /// Address of the account.
         address: Address,
@@ -329,8 +326,7 @@ pub enum MetaCommand {
         /// Hash of the code.
         code_hash: [u8; 32],
     },
-    /// Ends all sessions of an account; its passwords stay valid. Needs
-    /// [`Feature::Revocations`](mailrook_types::Feature::Revocations), as does `RecheckSessions`.
+    /// Ends all sessions of an account; its passwords stay valid.
     RevokeSessions(AccountId),
     /// Adds an account to the revocation log and changes nothing else. Sent after one of the
     /// account's browser sessions was deleted from a shard.
@@ -349,8 +345,7 @@ pub enum MetaCommand {
         text: Option<Vec<u8>>,
     },
     /// Adds an external back end, or replaces its settings provided that they have not changed
-    /// since they were read. Answered by [`MetaReply::Epoch`](crate::MetaReply::Epoch). Needs
-    /// [`Feature::Backends`](mailrook_types::Feature::Backends), as do the next four commands.
+    /// since they were read. Answered by [`MetaReply::Epoch`](crate::MetaReply::Epoch).
     PutBackend {
         /// The settings.
         backend: Box<Backend>,
@@ -388,8 +383,7 @@ pub enum MetaCommand {
         home: AccountHome,
     },
     /// Replaces the verifier of a password, unless it has changed since it was read. The password
-    /// keeps its version, so no session ends. Needs
-    /// [`Feature::ForeignPasswords`](mailrook_types::Feature::ForeignPasswords).
+    /// keeps its version, so no session ends.
     ReplaceVerifier {
         /// The account.
         account: AccountId,
@@ -401,12 +395,9 @@ pub enum MetaCommand {
         verifier: Vec<u8>,
     },
     /// Applies all changes to policy records, or none. Answered by
-    /// [`MetaReply::PoliciesChanged`](crate::MetaReply::PoliciesChanged). Needs
-    /// [`Feature::Policies`](mailrook_types::Feature::Policies).
+    /// [`MetaReply::PoliciesChanged`](crate::MetaReply::PoliciesChanged).
     ChangePolicies(Vec<PolicyChange>),
-    /// Makes a new or empty domain an alias of another. Needs
-    /// [`Feature::DomainAliases`](mailrook_types::Feature::DomainAliases), as do the next two
-    /// commands.
+    /// Makes a new or empty domain an alias of another.
     AddDomainAlias {
         /// The alias domain.
         alias: Domain,
@@ -433,8 +424,7 @@ pub enum MetaCommand {
     },
     /// Applies transactions in order, unless another command of this kind was applied since the
     /// epoch was read, and increments the epoch. A refused transaction does not stop the others.
-    /// Answered by [`MetaReply::Transacted`](crate::MetaReply::Transacted). Needs
-    /// [`Feature::Transactions`](mailrook_types::Feature::Transactions).
+    /// Answered by [`MetaReply::Transacted`](crate::MetaReply::Transacted).
     Transact {
         /// [Epoch](crate::transaction_epoch) that was read before the records.
         epoch_before: u64,
@@ -442,8 +432,7 @@ pub enum MetaCommand {
         transactions: Vec<crate::Transaction>,
     },
     /// Sets or removes a setting if it has the expected value. Otherwise answered by
-    /// [`MetaReply::SettingConflict`](crate::MetaReply::SettingConflict). Needs
-    /// [`Feature::ConditionalSettings`](mailrook_types::Feature::ConditionalSettings).
+    /// [`MetaReply::SettingConflict`](crate::MetaReply::SettingConflict).
     CompareAndPutSetting {
         /// Name of the setting.
         name: String,
@@ -453,7 +442,7 @@ pub enum MetaCommand {
         value: Option<Vec<u8>>,
     },
     /// Gives a password a new version, which ends its sessions, unless it has changed since it was
-    /// read. Needs [`Feature::PasswordRenewal`](mailrook_types::Feature::PasswordRenewal).
+    /// read.
     RenewCredential {
         /// The account.
         account: AccountId,
@@ -465,16 +454,14 @@ pub enum MetaCommand {
         verifier: Vec<u8>,
     },
     /// Removes an account, and makes its address an alias; if that is refused, does neither.
-    /// Catch-alls, and aliases without other targets, keep the address. Needs
-    /// [`Feature::AccountReplacement`](mailrook_types::Feature::AccountReplacement).
+    /// Catch-alls, and aliases without other targets, keep the address.
     ReplaceAccount {
         /// Address of the account.
         address: Address,
         /// Targets of the alias.
         targets: Vec<Address>,
     },
-    /// Like [`SetQuota`](MetaCommand::SetQuota), but keeps a limit that is not given. Needs
-    /// [`Feature::QuotaChanges`](mailrook_types::Feature::QuotaChanges).
+    /// Like [`SetQuota`](MetaCommand::SetQuota), but keeps a limit that is not given.
     ChangeQuota {
         /// Address of the account.
         address: Address,
@@ -578,8 +565,7 @@ pub enum CredentialScope {
     Pop3,
     /// SMTP submission.
     Smtp,
-    /// JMAP without a browser session. Since
-    /// [`Feature::AppPasswords`](mailrook_types::Feature::AppPasswords), like `Browser`.
+    /// JMAP without a browser session.
     Jmap,
     /// The web login form, which prompts for the second factor.
     Browser,

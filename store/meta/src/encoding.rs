@@ -1,10 +1,9 @@
 //! Encodings of the types that have fields for back ends and alias domains.
 //!
-//! Records are not self-describing, and nodes below
-//! [`Feature::Backends`](mailrook_types::Feature::Backends) must decode all that they are sent. A
-//! `bool`, an `Option` and an enum are each encoded as a variant number, so the new fields are
-//! stored in an additional variant of an existing field. A value that refers to no back end has the
-//! same bytes as at lower levels.
+//! Records are not self-describing, and nodes below feature level 13 must decode all that they are
+//! sent. A `bool`, an `Option` and an enum are each encoded as a variant number, so the new fields
+//! are stored in an additional variant of an existing field. A value that refers to no back end has
+//! the same bytes as at lower levels.
 
 use mailrook_types::{AccountId, Address, Domain, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};

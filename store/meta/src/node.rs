@@ -35,8 +35,7 @@ pub enum NodeState {
         /// Log time of the removal.
         at: Timestamp,
     },
-    /// The node serves clients, but lacks the store role and holds no replicas. Needs
-    /// [`Feature::StorelessNodes`](mailrook_types::Feature::StorelessNodes).
+    /// The node serves clients, but lacks the store role and holds no replicas.
     Storeless(StorelessNodeRoles),
 }
 

@@ -110,11 +110,9 @@ pub enum MetaQuery {
     },
     /// Last move of an account. Answered by [`MetaAnswer::LastAccountMove`]. Needs feature level 5.
     LastAccountMove(AccountId),
-    /// Second factor of an account. Answered by [`MetaAnswer::SecondFactor`]. Needs
-    /// [`Feature::AppPasswords`](mailrook_types::Feature::AppPasswords).
+    /// Second factor of an account. Answered by [`MetaAnswer::SecondFactor`].
     SecondFactor(AccountId),
-    /// New entries of the revocation log. Answered by [`MetaAnswer::Revocations`]. Needs
-    /// [`Feature::Revocations`](mailrook_types::Feature::Revocations).
+    /// New entries of the revocation log. Answered by [`MetaAnswer::Revocations`].
     Revocations {
         /// [`Revocations::last`] of the previous answer.
         after: Option<u64>,
@@ -130,8 +128,7 @@ pub enum MetaQuery {
         after: Option<String>,
     },
     /// Checks whether any login cannot use SCRAM. Answered by
-    /// [`MetaAnswer::NeedsPlaintextPasswords`]. Needs
-    /// [`Feature::ForeignPasswords`](mailrook_types::Feature::ForeignPasswords).
+    /// [`MetaAnswer::NeedsPlaintextPasswords`].
     NeedsPlaintextPasswords,
     /// Policy records in key order. Answered by [`MetaAnswer::Policies`].
     Policies {
@@ -140,9 +137,7 @@ pub enum MetaQuery {
         /// Last key of the previous answer.
         after: Option<PolicyKey>,
     },
-    /// Domain by name. Answered by [`MetaAnswer::Domains`] with at most one. Needs
-    /// [`Feature::DomainAliases`](mailrook_types::Feature::DomainAliases), as do the next two
-    /// queries.
+    /// Domain by name. Answered by [`MetaAnswer::Domains`] with at most one.
     Domain(Domain),
     /// Address under which the account or alias for an address in an alias domain is stored.
     /// Answered by [`MetaAnswer::Address`].
@@ -150,11 +145,9 @@ pub enum MetaQuery {
     /// Aliases through which mail for an address is expanded. Answered by
     /// [`MetaAnswer::Addresses`].
     TraversedAliases(Address),
-    /// Aliases that lead to an account. Answered by [`MetaAnswer::AccountAliases`]. Needs
-    /// [`Feature::AccountAliases`](mailrook_types::Feature::AccountAliases).
+    /// Aliases that lead to an account. Answered by [`MetaAnswer::AccountAliases`].
     AccountAliases(AccountId),
-    /// Changes to the policy records of a kind. Answered by [`MetaAnswer::PolicyChanges`]. Needs
-    /// [`Feature::PolicyLog`](mailrook_types::Feature::PolicyLog).
+    /// Changes to the policy records of a kind. Answered by [`MetaAnswer::PolicyChanges`].
     PolicyChanges {
         /// Kind of the records.
         kind: PolicyKind,

@@ -134,8 +134,7 @@ pub enum AliasTarget {
     Account(AccountId),
     /// The account or alias with this address, which must exist.
     Address(Address),
-    /// An address outside the local domains. Needs
-    /// [`Feature::ExtendedLdapSync`](mailrook_types::Feature::ExtendedLdapSync).
+    /// An address outside the local domains.
     Remote(Address),
 }
 

@@ -1,5 +1,5 @@
 //! Vocabulary of the cold tier: packs, the locations of parts in them, and the commands that change
-//! both. Since [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+//! both.
 
 use std::fmt;
 

@@ -48,8 +48,7 @@ pub enum ShardCommand {
     FreeBodies(Option<Timestamp>),
     /// Delivery of a message that a client transmits. Unlike with [`ShardCommand::Deliver`], a
     /// duplicate is detected even if it arrives after the client has retransmitted the message and
-    /// seen the acknowledgement. Since
-    /// [`Feature::LateTransmissions`](mailrook_types::Feature::LateTransmissions).
+    /// seen the acknowledgement.
     DeliverTransmission {
         /// The delivery.
         delivery: DeliverCommand,
@@ -59,14 +58,12 @@ pub enum ShardCommand {
     },
     /// Rewinds the log time to this entry's timestamp after a clock ran ahead, and starts moving
     /// pending deadlines back by the same amount. [`ShardCommand::Tick`] continues the adjustment.
-    /// Since [`Feature::TimeRewind`](mailrook_types::Feature::TimeRewind).
     RewindTime {
         /// Log time before the command.
         from: Timestamp,
     },
     /// Like [`ShardCommand::DeliverTransmission`], after Sieve scripts have run. Both commands
-    /// refuse a recipient whose current scripts have not been run. Since
-    /// [`Feature::Sieve`](mailrook_types::Feature::Sieve).
+    /// refuse a recipient whose current scripts have not been run.
     DeliverWithSieve {
         /// The delivery.
         delivery: DeliverCommand,
@@ -78,23 +75,22 @@ pub enum ShardCommand {
         is_salvage: bool,
     },
     /// Adds a batch of existing table entries to the index by key, which is maintained from the
-    /// first such command on. Since [`Feature::TableIndex`](mailrook_types::Feature::TableIndex).
+    /// first such command on.
     IndexTables,
-    /// Gives a new UIDVALIDITY to a mailbox that may have reused UIDs after a rollback. Since
-    /// [`Feature::Rollbacks`](mailrook_types::Feature::Rollbacks).
+    /// Gives a new UIDVALIDITY to a mailbox that may have reused UIDs after a rollback.
     RenewUidValidity {
         /// Owner of the mailbox.
         account: AccountId,
         /// The mailbox. The command has no effect if this shard no longer serves it.
         mailbox: MailboxId,
     },
-    /// Command of the cold tier. Since [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    /// Command of the cold tier.
     Cold(ColdCommand),
 }
 
 impl ShardCommand {
     /// Creates the command for incoming mail. If there are no Sieve actions, it uses the variant
-    /// that versions before [`Feature::Sieve`](mailrook_types::Feature::Sieve) can decode.
+    /// that versions before feature level 13 can decode.
     pub fn transmission(
         delivery: DeliverCommand,
         begun: Option<Timestamp>,
@@ -352,8 +348,7 @@ pub enum AccountOperation {
         annotations: Vec<AnnotationUpdate>,
     },
     /// Adds messages from a backup. Like APPEND, except that the messages keep their original UIDs
-    /// if none is below the mailbox's UIDNEXT. Since
-    /// [`Feature::RestoredUids`](mailrook_types::Feature::RestoredUids).
+    /// if none is below the mailbox's UIDNEXT.
     RestoreMessages {
         /// Messages to append, by ascending UID.
         messages: ReplacementMessage,
@@ -361,8 +356,7 @@ pub enum AccountOperation {
         uids: UidSet,
     },
     /// Restores a mailbox's UIDVALIDITY, UIDNEXT and HIGHESTMODSEQ from a backup, so that clients
-    /// recognise the mailbox. Since
-    /// [`Feature::RestoredUids`](mailrook_types::Feature::RestoredUids).
+    /// recognise the mailbox.
     RestoreNumbers {
         /// Mailbox that is being restored.
         mailbox: MailboxRef,
@@ -370,18 +364,15 @@ pub enum AccountOperation {
         numbers: RestoredNumbers,
     },
     /// Changes emails by their IDs, atomically for each email (RFC 8621 §4.6). Answered by
-    /// [`AccountOperationReply::EmailsUpdated`](crate::AccountOperationReply::EmailsUpdated). Since
-    /// [`Feature::Emails`](mailrook_types::Feature::Emails).
+    /// [`AccountOperationReply::EmailsUpdated`](crate::AccountOperationReply::EmailsUpdated).
     UpdateEmails(Vec<EmailUpdate>),
-    /// Indexes a batch of emails stored before
-    /// [`Feature::Emails`](mailrook_types::Feature::Emails), so that they can be found by ID and
-    /// belong to threads. Each comes with its thread keys, in the order of
+    /// Indexes a batch of emails stored before feature level 12, so that they can be found by ID
+    /// and belong to threads. Each comes with its thread keys, in the order of
     /// [`ShardAnswer::UnindexedEmails`](crate::ShardAnswer::UnindexedEmails). Answered by
     /// [`AccountOperationReply::EmailsIndexed`](crate::AccountOperationReply::EmailsIndexed).
     IndexEmails(Vec<(MessageId, Vec<u64>)>),
     /// Removes a mailbox by ID (RFC 8621 §2.5). If it has been renamed meanwhile, the reply is
-    /// [`CommandRefusal::NoSuchMailbox`](crate::CommandRefusal::NoSuchMailbox). Since
-    /// [`Feature::Emails`](mailrook_types::Feature::Emails).
+    /// [`CommandRefusal::NoSuchMailbox`](crate::CommandRefusal::NoSuchMailbox).
     DestroyMailbox {
         /// Name of the mailbox.
         name: MailboxName,
@@ -391,17 +382,16 @@ pub enum AccountOperation {
         removes_messages: bool,
     },
     /// Assigns or removes the special use of a mailbox (RFC 6154 §4). A mailbox that previously had
-    /// this special use loses it. Since
-    /// [`Feature::SpecialUse`](mailrook_types::Feature::SpecialUse).
+    /// this special use loses it.
     SetSpecialUse {
         /// Mailbox to change. INBOX cannot have a special use.
         mailbox: MailboxId,
         /// New use; `None` removes the current one.
         special_use: Option<SpecialUse>,
     },
-    /// Like [`AccountOperation::StoreFlags`], except that an email counts as created again if all its
-    /// copies had `\Deleted` and one loses it: JMAP clients were told that it was destroyed (RFC 8621
-    /// §4.1.1). Since [`Feature::Undelete`](mailrook_types::Feature::Undelete).
+    /// Like [`AccountOperation::StoreFlags`], except that an email counts as created again if all
+    /// its copies had `\Deleted` and one loses it: JMAP clients were told that it was destroyed
+    /// (RFC 8621 §4.1.1).
     StoreFlagsWithUndelete {
         /// Mailbox of the messages.
         mailbox: MailboxId,
@@ -414,31 +404,24 @@ pub enum AccountOperation {
         /// The flags.
         flags: Flags,
     },
-    /// Drops the keywords that no message has any more from mailboxes that are near their limit. Since
-    /// [`Feature::KeywordReclaim`](mailrook_types::Feature::KeywordReclaim).
+    /// Drops the keywords that no message has any more from mailboxes that are near their limit.
     ReclaimKeywords,
     /// Changes the Sieve scripts, the vacation response or the forwarding settings. Answered by
-    /// [`AccountOperationReply::Sieve`](crate::AccountOperationReply::Sieve). Since
-    /// [`Feature::Sieve`](mailrook_types::Feature::Sieve).
+    /// [`AccountOperationReply::Sieve`](crate::AccountOperationReply::Sieve).
     Sieve(SieveOperation),
-    /// Operation of an import or a migration. Since
-    /// [`Feature::Adoption`](mailrook_types::Feature::Adoption).
+    /// Operation of an import or a migration.
     Adopt(AdoptionOperation),
     /// Changes contact cards. Answered by
-    /// [`AccountOperationReply::Contacts`](crate::AccountOperationReply::Contacts). Since
-    /// [`Feature::Contacts`](mailrook_types::Feature::Contacts).
+    /// [`AccountOperationReply::Contacts`](crate::AccountOperationReply::Contacts).
     Contacts(ContactsOperation),
     /// Changes kept mail, or whether mail is kept. Answered by
-    /// [`AccountOperationReply::Retention`](crate::AccountOperationReply::Retention). Since
-    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    /// [`AccountOperationReply::Retention`](crate::AccountOperationReply::Retention).
     Retention(RetentionOperation),
     /// Like [`AccountOperation::CreateMailbox`], except that a new mailbox with a
-    /// [default name](MailboxName::default_use) takes that special use if it is free. Since
-    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    /// [default name](MailboxName::default_use) takes that special use if it is free.
     CreateMailboxWithUses(NewMailbox),
-    /// Like [`AccountOperation::RenameMailbox`], except that mailboxes lose their special uses below
-    /// a trash, and take free ones under a [default name](MailboxName::default_use). Since
-    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    /// Like [`AccountOperation::RenameMailbox`], except that mailboxes lose their special uses
+    /// below a trash, and take free ones under a [default name](MailboxName::default_use).
     RenameMailboxWithUses {
         /// Current name.
         from: MailboxName,
@@ -446,8 +429,7 @@ pub enum AccountOperation {
         to: MailboxName,
     },
     /// Like [`AccountOperation::CopyWithTrashRoom`], but also for clients' own trash folders, for
-    /// folders below a trash, and [beyond the extra room](crate::limits::TRASH_COPIES_MAX). Since
-    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    /// folders below a trash, and [beyond the extra room](crate::limits::TRASH_COPIES_MAX).
     CopyWithAnyTrashRoom {
         /// Source mailbox.
         mailbox: MailboxId,
@@ -457,8 +439,7 @@ pub enum AccountOperation {
         to: MailboxRef,
     },
     /// Like [`AccountOperation::UpdateEmails`], with the room of
-    /// [`AccountOperation::CopyWithAnyTrashRoom`]. Since
-    /// [`Feature::TrashHabits`](mailrook_types::Feature::TrashHabits).
+    /// [`AccountOperation::CopyWithAnyTrashRoom`].
     UpdateEmailsWithTrashRoom(Vec<EmailUpdate>),
 }
 
@@ -508,57 +489,6 @@ pub struct AnnotationUpdate {
     pub value: Option<Vec<u8>>,
 }
 
-impl AccountOperation {
-    /// True if the operation contains a mailbox name that versions below
-    /// [`Feature::WildcardNames`](mailrook_types::Feature::WildcardNames) reject.
-    pub fn has_wildcard_names(&self) -> bool {
-        let is_wild =
-            |to: &MailboxRef| matches!(to, MailboxRef::Name(name) if name.has_wildcards());
-        match self {
-            AccountOperation::CreateMailbox(new) | AccountOperation::CreateMailboxWithUses(new) => {
-                new.name.has_wildcards()
-            }
-            AccountOperation::DeleteMailbox(name)
-            | AccountOperation::DestroyMailbox { name, .. }
-            | AccountOperation::Subscribe { name, .. } => name.has_wildcards(),
-            AccountOperation::RenameMailbox { from, to }
-            | AccountOperation::RenameMailboxWithUses { from, to } => {
-                from.has_wildcards() || to.has_wildcards()
-            }
-            AccountOperation::Append(append)
-            | AccountOperation::Replace { by: ReplacementMessage::Carried(append), .. }
-            | AccountOperation::RestoreMessages {
-                messages: ReplacementMessage::Carried(append),
-                ..
-            } => is_wild(&append.mailbox),
-            AccountOperation::RestoreNumbers { mailbox, .. } => is_wild(mailbox),
-            AccountOperation::Copy { to, .. }
-            | AccountOperation::CopyWithTrashRoom { to, .. }
-            | AccountOperation::CopyWithAnyTrashRoom { to, .. } => is_wild(to),
-            AccountOperation::Account(_)
-            | AccountOperation::AppendUploaded { .. }
-            | AccountOperation::Replace { .. }
-            | AccountOperation::RestoreMessages { .. }
-            | AccountOperation::StoreFlags { .. }
-            | AccountOperation::Expunge { .. }
-            | AccountOperation::Remove { .. }
-            | AccountOperation::CloseMaildrop { .. }
-            | AccountOperation::SetAcl { .. }
-            | AccountOperation::Annotate { .. }
-            | AccountOperation::SetSpecialUse { .. }
-            | AccountOperation::StoreFlagsWithUndelete { .. }
-            | AccountOperation::ReclaimKeywords
-            | AccountOperation::Sieve(_)
-            | AccountOperation::Adopt(_)
-            | AccountOperation::Contacts(_)
-            | AccountOperation::Retention(_)
-            | AccountOperation::UpdateEmails(_)
-            | AccountOperation::UpdateEmailsWithTrashRoom(_)
-            | AccountOperation::IndexEmails(_) => false,
-        }
-    }
-}
-
 /// Operation on the account as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountAdminOperation {
@@ -576,8 +506,7 @@ pub enum AccountAdminOperation {
     Delete,
     /// Sets the storage limits. Existing mail stays.
     SetQuota(QuotaLimit),
-    /// Like [`AccountAdminOperation::Create`], for an account that keeps mail from the start. Since
-    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    /// Like [`AccountAdminOperation::Create`], for an account that keeps mail from the start.
     CreateWithRetention {
         /// Mailboxes to create. INBOX need not be listed.
         mailboxes: Vec<NewMailbox>,
@@ -643,8 +572,7 @@ pub enum MailboxRef {
     /// Mailbox identified by its name.
     Name(MailboxName),
     /// The kept mail, as the target of [`AccountOperation::RestoreMessages`]. The messages count as
-    /// deleted now, and from a folder that was private. Since
-    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    /// deleted now, and from a folder that was private.
     Kept {
         /// Name of that folder.
         folder: MailboxName,
@@ -732,8 +660,7 @@ impl BodyChunk {
     /// Uncompressed size of a chunk: 256 KiB, so that no log entry is large enough to delay others.
     pub const RAW_LEN: usize = 256 * 1024;
 
-    /// True if the chunk may be sent below
-    /// [`Feature::BodyParts`](mailrook_types::Feature::BodyParts).
+    /// True if the chunk has a codec from before feature level 14.
     pub fn is_legacy(&self) -> bool {
         matches!(self.codec, BodyChunkCodec::Raw | BodyChunkCodec::Lz4)
     }
@@ -746,11 +673,9 @@ pub enum BodyChunkCodec {
     Raw,
     /// One LZ4 block without a frame.
     Lz4,
-    /// One zstd frame that states its content size. Since
-    /// [`Feature::BodyParts`](mailrook_types::Feature::BodyParts).
+    /// One zstd frame that states its content size.
     Zstd,
-    /// A [`SplitChunk`](crate::SplitChunk). Since
-    /// [`Feature::BodyParts`](mailrook_types::Feature::BodyParts).
+    /// A [`SplitChunk`](crate::SplitChunk).
     Split,
 }
 

@@ -3,7 +3,7 @@
 use mailrook_types::{AccountId, Domain, Flags, MailboxName, ReversePath, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{DeliveryJobId, DeliveryJobInfo, JobClaimId, QueueCommand, limits::LAST_TEXT_MAX};
+use crate::{DeliveryJobId, DeliveryJobInfo, limits::LAST_TEXT_MAX};
 
 /// Facts that decide what happens to a queued message if it cannot be delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,18 +165,4 @@ pub struct UndeliverableTotals {
     pub jobs: u64,
     /// Sum of [`DeliveryJobInfo::size`] over the jobs.
     pub bytes: u64,
-}
-
-impl QueueCommand {
-    /// True if the command has no form below
-    /// [`Feature::Custody`](mailrook_types::Feature::Custody), so that it must not be sent there.
-    pub fn requires_custody(&self) -> bool {
-        match self {
-            QueueCommand::Expire { .. } => true,
-            QueueCommand::Report(reports) | QueueCommand::ReportJointly { reports, .. } => {
-                (reports.iter()).any(|report| report.claim == JobClaimId::ADMINISTRATOR)
-            }
-            _ => false,
-        }
-    }
 }

@@ -1,5 +1,4 @@
-//! Changes to chosen recipients of delivery jobs. Since
-//! [`Feature::JobEdits`](mailrook_types::Feature::JobEdits).
+//! Changes to chosen recipients of delivery jobs.
 //!
 //! If an edit applies to only some of a job's recipients, they move to a new queued message with the
 //! same envelope and body. A retry of the command finds them gone, and changes nothing.

@@ -261,8 +261,7 @@ pub enum ShardQuery {
     },
     /// Emails by ID, in the given order; unknown IDs are omitted. Answered by
     /// [`ShardAnswer::Emails`]. To get all of them, repeat the query for the remaining IDs until a
-    /// response is empty. Since [`Feature::Emails`](mailrook_types::Feature::Emails), like the
-    /// following email queries.
+    /// response is empty.
     Emails {
         /// Account to query.
         account: AccountId,
@@ -313,24 +312,21 @@ pub enum ShardQuery {
         /// Account to query.
         account: AccountId,
     },
-    /// Sieve scripts, vacation and forwarding. Answered by [`ShardAnswer::Sieve`]. Since
-    /// [`Feature::Sieve`](mailrook_types::Feature::Sieve).
+    /// Sieve scripts, vacation and forwarding. Answered by [`ShardAnswer::Sieve`].
     Sieve {
         /// Account to query.
         account: AccountId,
         /// Scripts whose texts are included.
         texts: ScriptSelection,
     },
-    /// Query about adopted mail. Answered by [`ShardAnswer::Adoption`]. Since
-    /// [`Feature::Adoption`](mailrook_types::Feature::Adoption).
+    /// Query about adopted mail. Answered by [`ShardAnswer::Adoption`].
     Adoption {
         /// Account to query.
         account: AccountId,
         /// The query.
         query: AdoptionQuery,
     },
-    /// Query about contact cards. Answered by [`ShardAnswer::Contacts`]. Since
-    /// [`Feature::Contacts`](mailrook_types::Feature::Contacts).
+    /// Query about contact cards. Answered by [`ShardAnswer::Contacts`].
     Contacts {
         /// Account to query.
         account: AccountId,
@@ -339,7 +335,6 @@ pub enum ShardQuery {
     },
     /// Messages that may have a keyword: none if the mailbox lacks it, and otherwise those with any
     /// keyword. Reads at most one record for each 1,024 UIDs. Answered by [`ShardAnswer::Uids`].
-    /// Since [`Feature::KeywordSearch`](mailrook_types::Feature::KeywordSearch).
     KeywordCandidates {
         /// Account to query.
         account: AccountId,
@@ -351,7 +346,6 @@ pub enum ShardQuery {
         keyword: Keyword,
     },
     /// Table entries with the greatest keys of a range. Answered by [`ShardAnswer::TableRange`].
-    /// Since [`Feature::TableRanges`](mailrook_types::Feature::TableRanges).
     TableRange {
         /// Table to scan.
         table: SharedTableId,
@@ -364,7 +358,6 @@ pub enum ShardQuery {
     },
     /// Chunks that cover a range of a body, with empty parts in place of those outside the range.
     /// Answered by [`ShardAnswer::Chunks`].
-    /// Since [`Feature::BodyRanges`](mailrook_types::Feature::BodyRanges).
     BodyRange {
         /// Hash of the body.
         hash: BlobHash,
@@ -372,7 +365,6 @@ pub enum ShardQuery {
         range: Range<u32>,
     },
     /// Looks for a delivery with the given key. Answered by [`ShardAnswer::HasDelivery`].
-    /// Since [`Feature::DeliveryLookup`](mailrook_types::Feature::DeliveryLookup).
     HasDelivery {
         /// Account to query.
         account: AccountId,
@@ -381,16 +373,14 @@ pub enum ShardQuery {
         /// Deduplication key of the delivery.
         key: DeduplicationKey,
     },
-    /// Query about kept mail. Answered by [`ShardAnswer::Retention`]. Since
-    /// [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
+    /// Query about kept mail. Answered by [`ShardAnswer::Retention`].
     Retention {
         /// Account to query.
         account: AccountId,
         /// The query.
         query: RetentionQuery,
     },
-    /// Values of table entries. Answered by [`ShardAnswer::TableValues`]. Since
-    /// [`Feature::TableBatchReads`](mailrook_types::Feature::TableBatchReads).
+    /// Values of table entries. Answered by [`ShardAnswer::TableValues`].
     TableGetMany {
         /// Table to read.
         table: SharedTableId,
@@ -398,7 +388,7 @@ pub enum ShardQuery {
         keys: Vec<Vec<u8>>,
     },
     /// Reads the local values of chunks, to find damage without the cold tier. Answered by
-    /// [`ShardAnswer::CheckedChunks`]. Since [`Feature::ColdTier`](mailrook_types::Feature::ColdTier).
+    /// [`ShardAnswer::CheckedChunks`].
     CheckChunks {
         /// Hash of the body.
         hash: BlobHash,

@@ -68,8 +68,7 @@ pub enum QueueCommand {
     },
     /// Reports the results of several jobs of one message, with a common DSN. The DSN is queued
     /// atomically if at least one report is applied, so that a retry does not queue it again.
-    /// Answered by [`QueueReply::Reported`]. Since
-    /// [`Feature::JointReports`](mailrook_types::Feature::JointReports).
+    /// Answered by [`QueueReply::Reported`].
     ReportJointly {
         /// Results of the delivery jobs, without DSNs of their own.
         reports: Vec<DeliveryJobReport>,
@@ -78,8 +77,7 @@ pub enum QueueCommand {
     },
     /// Queues a message that a client transmits. Unlike with [`QueueCommand::Enqueue`], a duplicate
     /// is detected even if it arrives after the client has retransmitted the message and seen the
-    /// acknowledgement. Since
-    /// [`Feature::LateTransmissions`](mailrook_types::Feature::LateTransmissions).
+    /// acknowledgement.
     EnqueueTransmission {
         /// Enqueue command for the message, which must have a deduplication key.
         enqueue: Box<EnqueueCommand>,
@@ -90,11 +88,10 @@ pub enum QueueCommand {
     /// Cancels delivery (undo send) by holding and postponing jobs that have never been due.
     /// Changes nothing if any of the jobs no longer exists or has been due. At most
     /// [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX) jobs. Answered by
-    /// [`QueueReply::Recalled`]. Since [`Feature::UndoSend`](mailrook_types::Feature::UndoSend).
+    /// [`QueueReply::Recalled`].
     Recall(Vec<DeliveryJobId>),
     /// Puts jobs on hold, with an owner and a reason. A job that is already held keeps its hold,
     /// unless the new one [replaces](JobHold::replaces) it. Answered by [`QueueReply::Changed`].
-    /// Since [`Feature::Custody`](mailrook_types::Feature::Custody), like `Expire`.
     Hold {
         /// Jobs to hold, at most [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX).
         jobs: Vec<DeliveryJobId>,
@@ -109,8 +106,7 @@ pub enum QueueCommand {
         /// Jobs whose hold began at or after this time stay.
         held_before: Timestamp,
     },
-    /// Changes chosen recipients of jobs, and no others. Answered by [`QueueReply::Edited`]. Since
-    /// [`Feature::JobEdits`](mailrook_types::Feature::JobEdits).
+    /// Changes chosen recipients of jobs, and no others. Answered by [`QueueReply::Edited`].
     Edit {
         /// Recipients of at most [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX) jobs.
         jobs: Vec<JobSelection>,
@@ -125,8 +121,7 @@ pub struct JobClaimId(pub u64);
 
 impl JobClaimId {
     /// Claim under which an administrator bounces a job that is held and not being attempted. The
-    /// report returns all remaining recipients, whatever it lists. Needs
-    /// [`Feature::Custody`](mailrook_types::Feature::Custody).
+    /// report returns all remaining recipients, whatever it lists.
     pub const ADMINISTRATOR: JobClaimId = JobClaimId(u64::MAX);
 }
 
@@ -218,8 +213,7 @@ pub enum QueuedMessageOrigin {
     /// Report to another domain (DMARC, TLSRPT).
     Report,
     /// Like `Inbound`, with the results of the inbound checks that the account's Sieve scripts
-    /// need. Since [`Feature::Sieve`](mailrook_types::Feature::Sieve), as are the following
-    /// variants.
+    /// need.
     Deferred(DeduplicationKey, MessageProvenance),
     /// Redirected to local accounts by a Sieve script.
     LocalRedirect(MessageProvenance),
@@ -227,8 +221,7 @@ pub enum QueuedMessageOrigin {
     Automatic,
     /// Journal report, which stays queued until it is delivered. Since feature level 13.
     Journal,
-    /// Like `Deferred`, for copies that an enforced rule sends to Junk. Since
-    /// [`Feature::QueuedJunk`](mailrook_types::Feature::QueuedJunk).
+    /// Like `Deferred`, for copies that an enforced rule sends to Junk.
     EnforcedJunk(DeduplicationKey, MessageProvenance),
 }
 
@@ -469,8 +462,6 @@ pub enum QueueQuery {
     /// Message with its jobs.
     Message(QueuedMessageId),
     /// Log IDs of these messages, at most [`JOBS_LISTED_MAX`](crate::limits::JOBS_LISTED_MAX).
-    /// Since [`Feature::QueueLogIds`](mailrook_types::Feature::QueueLogIds), like
-    /// `MessagesByLogId`.
     LogIds(Vec<QueuedMessageId>),
     /// Messages with this log ID, ascending by ID. A received message may be queued several times.
     MessagesByLogId {
@@ -479,8 +470,7 @@ pub enum QueueQuery {
         /// Last message of the previous page.
         after: Option<QueuedMessageId>,
     },
-    /// Jobs that are held as undeliverable, oldest hold first. Since
-    /// [`Feature::Custody`](mailrook_types::Feature::Custody).
+    /// Jobs that are held as undeliverable, oldest hold first.
     Undeliverable {
         /// Last job of the previous page.
         after: Option<UndeliverableCursor>,

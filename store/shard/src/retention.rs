@@ -1,6 +1,4 @@
 //! Kept mail: expunged messages that an account can still restore, or that a legal hold preserves.
-//!
-//! Everything here needs [`Feature::KeptMail`](mailrook_types::Feature::KeptMail).
 
 use mailrook_types::{BlobHash, Flags, MailboxId, MailboxName, MessageId, Timestamp, Uid, UidSet};
 use serde::{Deserialize, Serialize};

@@ -91,7 +91,7 @@ pub(super) fn hash(subject: &str) -> BlobHash {
 
 pub(super) fn new_site<const N: usize>(names: [&str; N]) -> (TestCluster, [AccountRecord; N]) {
     let mut cluster = TestCluster::new();
-    cluster.meta(MetaCommand::RaiseFeatureLevel { to: Feature::KeptMail.level() });
+    cluster.meta(MetaCommand::RaiseFeatureLevel { to: 16 });
     let accounts = names.map(|name| cluster.add(&format!("{name}@example.test")));
     (cluster, accounts)
 }

@@ -68,7 +68,7 @@ impl TestCluster {
 /// Builds the state that both histories share.
 pub(super) fn shared_history() -> (TestCluster, [AccountRecord; 3]) {
     let mut cluster = TestCluster::new();
-    cluster.meta(MetaCommand::RaiseFeatureLevel { to: Feature::Rollbacks.level() });
+    cluster.meta(MetaCommand::RaiseFeatureLevel { to: 15 });
     let accounts = ["ann", "bob", "eve"].map(|name| cluster.add(&format!("{name}@example.test")));
     for account in &accounts {
         cluster.set_password(account, "main");

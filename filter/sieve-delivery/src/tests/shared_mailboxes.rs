@@ -15,9 +15,7 @@ use mailrook_store_api::{
         ScriptText, SieveChange, SieveOperation, account_operation, limits::SCRIPTS_MAX,
     },
 };
-use mailrook_types::{
-    Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags, Timestamp,
-};
+use mailrook_types::{Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags, Timestamp};
 
 use super::rig::{A, B, Rig, address, mail};
 

@@ -10,7 +10,7 @@ use mailrook_meta::{
     PolicySubject,
 };
 use mailrook_types::{
-    AccountId, Address, Domain, Feature, NodeId, OperationId, ShardId, StoreClientId, Timestamp,
+    AccountId, Address, Domain, NodeId, OperationId, ShardId, StoreClientId, Timestamp,
 };
 
 fn address(text: &str) -> Address {
@@ -328,8 +328,6 @@ fn ldap_credential() {
     assert_eq!(credential.ldap_id(), Some("0a-1b"));
     assert!(credential.foreign() == Some(ForeignPassword::Ldap("0a-1b".to_owned())));
     assert!(!credential.is_inherited());
-    let new = NewAccount { credential: Some(credential), ..new_account() };
-    assert_eq!(MetaCommand::AddAccount(new).required_feature(), Feature::ForeignPasswords);
 }
 
 #[test]
@@ -338,7 +336,6 @@ fn quota_change_keeps_its_format() {
     let command =
         MetaCommand::ChangeQuota { address, storage_bytes: None, messages: Some(Some(5)) };
     assert_eq!(hex(&command.encode()), "003f086140622e7465737400010105");
-    assert_eq!(command.required_feature().level(), 16);
 }
 
 #[test]
@@ -347,5 +344,4 @@ fn account_replacement_keeps_its_format() {
     let targets = vec![target];
     let command = MetaCommand::ReplaceAccount { address, targets };
     assert_eq!(hex(&command.encode()), "003e086140622e7465737401086340622e74657374");
-    assert_eq!(command.required_feature().level(), 15);
 }

@@ -5,7 +5,7 @@ use mailrook_meta::{
     BackendRecord, BackendSecret, BackendTls, ClientAddressForwarding, DeliveryProtocol,
     DomainRecord, ExternalHome, ExternalRecipient, MasterLoginStyle,
 };
-use mailrook_types::{Feature, Timestamp};
+use mailrook_types::Timestamp;
 
 use super::*;
 
@@ -43,7 +43,7 @@ fn assign_domain(backend: Option<&str>) -> MetaCommand {
 
 fn with_backend() -> Directory {
     let mut directory = Directory::new();
-    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::Backends.level() });
+    directory.done(MetaCommand::RaiseFeatureLevel { to: 13 });
     directory.done(put(backend(), 0));
     directory
 }
@@ -323,7 +323,7 @@ fn back_end_commands_keep_their_format() {
 #[test]
 fn login_format_without_a_domain_serves_only_one_domain() {
     let mut directory = Directory::new();
-    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::Backends.level() });
+    directory.done(MetaCommand::RaiseFeatureLevel { to: 13 });
     directory.done(MetaCommand::AddDomain(domain("second.test")));
     let short = Backend { login_format: "%n".to_owned(), ..backend() };
     let second = || MetaCommand::SetDomainBackend {

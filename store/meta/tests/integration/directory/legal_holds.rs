@@ -1,10 +1,9 @@
 //! Changes that a legal hold forbids.
 
 use mailrook_meta::{
-    AccountHome, Backend, BackendEndpoint, BackendTls, DirectoryEdit, ExternalHome, PolicyChange,
-    PolicyKey, PolicyKind, PolicySubject, RENAME_STEP_RECORDS, Transaction,
+    AccountHome, Backend, BackendEndpoint, BackendTls, ExternalHome, PolicyChange, PolicyKey,
+    PolicyKind, PolicySubject, RENAME_STEP_RECORDS,
 };
-use mailrook_types::Feature;
 
 use super::*;
 
@@ -47,7 +46,7 @@ fn rename_domain(from: &str, to: &str) -> MetaCommand {
 /// Directory with a back end, `eve@other.test` on it, an empty domain, and Ann.
 fn site() -> (Directory, AccountId) {
     let mut directory = Directory::new();
-    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::KeptMail.level() });
+    directory.done(MetaCommand::RaiseFeatureLevel { to: 16 });
     let imap = BackendEndpoint { host: "h".to_owned(), port: 993, tls: BackendTls::Implicit };
     let backend = Box::new(Backend { imap: Some(imap), ..Backend::new("old") });
     directory.done(MetaCommand::PutBackend { backend, epoch_before: 0 });
@@ -119,14 +118,4 @@ fn legal_hold_needs_all_its_mail_here_under_one_name() {
     }
     directory.done(rename_domain("example.test", "new.test"));
     assert!(directory.refused(hold(whole("new.test"))).contains("is being renamed"));
-}
-
-#[test]
-fn legal_hold_is_not_sent_below_its_feature_level() {
-    let edit = DirectoryEdit::ChangePolicy(change(whole("example.test"), true));
-    let transact =
-        MetaCommand::Transact { epoch_before: 0, transactions: vec![Transaction(vec![edit])] };
-    for command in [hold(whole("example.test")), transact] {
-        assert_eq!(command.required_feature(), Feature::KeptMail);
-    }
 }

@@ -172,7 +172,7 @@ fn log_lists_all_changes_since_a_version_or_none() {
     let mut directory = Directory::new();
     let ann = PolicySubject::Account(directory.account("ann@example.test"));
     let put = |name: &str| change(&key(&PolicySubject::Site, None, name), None, Some("1"));
-    directory.done(MetaCommand::RaiseFeatureLevel { to: Feature::Policies.level() });
+    directory.done(MetaCommand::RaiseFeatureLevel { to: 13 });
     directory.change_policies(vec![put("a")]);
     let unlogged = directory.policy_version();
     directory.change_policies(vec![put("b")]);

@@ -52,8 +52,7 @@ pub(super) enum LeaderMessage {
     Failed(String),
     /// Precedes each response while the quorum is waiting for the replica.
     Urgent,
-    /// Precedes each response while the replica replaces a missing one. Requires
-    /// [`Feature::PlacementByBytes`](mailrook_types::Feature::PlacementByBytes).
+    /// Precedes each response while the replica replaces a missing one.
     Rebuilding,
 }
 

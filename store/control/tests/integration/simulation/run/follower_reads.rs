@@ -8,8 +8,7 @@ use std::{
 
 use mailrook_cluster::GroupStatus;
 use mailrook_meta::MetaCommand;
-use mailrook_store_api::Mailstore;
-use mailrook_types::{AccountId, Feature, NodeId, ShardId};
+use mailrook_types::{AccountId, NodeId, ShardId};
 
 use super::{RECOVERED_MAX_MS, Run};
 use crate::simulation::{chance::Chance, failure::Failure, front, invariants, sound};
@@ -28,15 +27,6 @@ const ENTRIES_PER_CHANGE: u64 = 4;
 pub fn run_follower_reads(seed: u64) -> Result<(), Failure> {
     let mut run = Run::with_size(sound(seed), (5, 1), 1);
     let accounts = run.make()?;
-    for member in run.world.members.values() {
-        let client = member.client.lock().clone();
-        if let (Some(host), Some(client)) = (&member.host, client) {
-            host.spawn(async move {
-                // A client confirms terms only once it has read the feature level.
-                assert!(client.has_feature(Feature::FollowerQueries).await.unwrap());
-            });
-        }
-    }
     let stop = Arc::new(AtomicBool::new(false));
     run.load(&accounts, &stop);
     // Each node learns the account's shard while it can reach the directory.
