@@ -57,7 +57,7 @@ chown mailrook /etc/mailrook/tls/privkey.pem
 } >/etc/mailrook/mailrook.toml
 check "the example is a right configuration" mailrook config check
 install -d -o mailrook -g mailrook -m 0700 /var/lib/mailrook
-as_mailrook mailrook serve 2>/packages/log &
+MAILROOK__STORE__CREATE=true as_mailrook mailrook serve 2>/packages/log &
 server=$!
 for _ in $(seq 300); do mailrook status --ready >/dev/null 2>&1 && break; sleep 0.2; done
 mailrook status --ready >/dev/null || { cat log; exit 1; }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::{
     by_hand::{Machines, Node, TIMEOUT},
-    harness::{Session, failing_dns, http, outcome},
+    harness::{Session, UNTRUSTED, failing_dns, http, outcome},
 };
 
 const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/dist/prometheus/mailrook.rules.yml");
@@ -271,6 +271,26 @@ fn deliver_with_site_script(cluster: &Cluster, commands: &str) {
 }
 
 /// Puts a file in the place of a folder of the repository, or the reverse: permissions would not stop root.
+/// Sends spam to the broken node from loopback, which its configuration does not list.
+fn send_spam_from_loopback(cluster: &mut Cluster) {
+    let filter = "[filter]\ngreeting_pause = '0s'\ngreylist = 'never'\nspam_threshold = 1.0\n\
+                  reject_threshold = 1.0\n";
+    cluster.restart_with(|config| format!("{config}{UNTRUSTED}{filter}"));
+    let node = cluster.patient();
+    node.until_started();
+    let (mut smtp, _) = Session::open(node.port("smtp"));
+    for command in
+        ["EHLO client.test", "MAIL FROM:<a@b.test>", &format!("RCPT TO:<{USER}>"), "DATA"]
+    {
+        let reply = smtp.ask(command);
+        assert!(reply.starts_with(['2', '3']), "{command}: {reply}");
+    }
+    let reply = smtp.ask("Subject: no author, no date\r\n\r\nx\r\n.");
+    assert!(reply.starts_with("451 4.7.1") && reply.contains("spam"), "{reply}");
+    let entry = r#"`[[smtp_client]]` `preset = "gateway"` `networks = ["127.0.0.1"]`"#;
+    cluster.observer().until_status(entry);
+}
+
 fn block(cluster: &Cluster, name: &str) {
     let (path, aside) = (cluster.path("backup").join(name), cluster.path("aside"));
     fs::rename(&path, &aside).unwrap();
@@ -607,6 +627,12 @@ fn filter_and_spool_failures_show_in_every_health_report() {
             says: "The Sieve script site/before failed",
             cause: |cluster| deliver_with_site_script(cluster, "fileinto \"Missing\";"),
             repair: |cluster| deliver_with_site_script(cluster, "keep;"),
+        },
+        Failure {
+            subsystem: "filter",
+            says: "Mail from the unlisted local client 127.0.0.1",
+            cause: send_spam_from_loopback,
+            repair: Cluster::restart_healthy,
         },
         Failure {
             subsystem: "filter",

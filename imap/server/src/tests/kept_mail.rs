@@ -1,9 +1,6 @@
 //! Kept mail is out of the reach of IMAP and POP3.
 
-use mailrook_store_api::{
-    Mailstore, MailstoreCalls,
-    shard::{KEPT_MAILBOX_ID, Retention, retention_call},
-};
+use mailrook_store_api::{Mailstore, shard::KEPT_MAILBOX_ID};
 
 use super::{pop3, rig::Rig};
 
@@ -11,9 +8,6 @@ use super::{pop3, rig::Rig};
 async fn no_command_finds_kept_mail() {
     let rig = Rig::new().await;
     let store: &(dyn Mailstore + 'static) = &rig.twin;
-    let mut sequence = store.open_operation_sequence().await.unwrap();
-    let keep = retention_call::set(Retention { keeps_deleted: true, ..Retention::default() }, 0);
-    assert!(store.write_account(&mut sequence, rig.account, keep).await.unwrap().unwrap());
     rig.add_mail(&["Subject: one\n\nsecret\n", "Subject: two\n\ntext\n"]).await;
     let script = "C: a SEARCH EMAILID e1
                   S: * SEARCH 1

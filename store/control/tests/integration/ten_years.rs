@@ -28,7 +28,8 @@ use mailrook_mailbox::{
     AccountOperation, DeduplicationKey, DeliveryOutcome, account_keys, check_invariants,
 };
 use mailrook_meta::{
-    CaKeyPair, MetaCommand, MetaReply, NewAccount, NodeDescription, PrivateKeyPem,
+    CaKeyPair, MetaCommand, MetaReply, NewAccount, NodeDescription, PolicyChange, PolicyKey,
+    PolicyKind, PolicySubject, PrivateKeyPem, meta_command,
 };
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, PreparedMessage,
@@ -146,6 +147,13 @@ impl Process {
                 trusted: vec![certificate.clone()],
                 signer: CaKeyPair { certificate, key: PrivateKeyPem::new(key.as_str()) },
             },
+            // No sweep runs here that would end kept mail.
+            meta_command::change_policies(vec![PolicyChange {
+                key: PolicyKey::of(PolicyKind::AUTOEXPUNGE, PolicySubject::Site),
+                version_before: None,
+                value: Some(br#"{"keep_deleted_days":0}"#.to_vec()),
+            }])
+            .request,
             MetaCommand::AddDomain(Domain::parse("example.test").unwrap()),
             MetaCommand::AddAccount(NewAccount {
                 address: Address::parse("a@example.test").unwrap(),

@@ -58,7 +58,10 @@ fn size_limit_blocklist_and_ldap_filter_change_on_all_nodes() {
     for node in 0..3 {
         let mut smtp = Smtp::connect(site.ports(node).smtp).unwrap();
         smtp.command("MAIL FROM:<a@remote.test> SIZE=2000000").unwrap().expect(552).unwrap();
-        assert_has(&site.deliver(node, LOCAL, "listed").unwrap_err().to_string(), "said 55");
+        // The client is on loopback, so its spam is deferred.
+        let refusal = site.deliver(node, LOCAL, "listed").unwrap_err().to_string();
+        assert_has(&refusal, "said 451");
+        assert_has(&refusal, "spam");
         assert_eq!(site.json(node, "account sync --dry-run")["users"], 1);
     }
     site.json(2, "account sync --force");
