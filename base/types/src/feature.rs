@@ -64,8 +64,6 @@ features! {
     PostmasterAliases = 15, "routing the postmaster's mail by aliases alone";
     EmptyAliases = 15, "keeping an alias that has lost its last target";
     JoinTokenRevocation = 15, "revoking join tokens in a CA rotation";
-    SiteSettings = 16, "storing site settings in the cluster";
-    KeptMail = 16, "keeping deleted mail, and legal holds";
 
     CommonDefaults = 17, "keeping deleted mail, rebalancing and adding shards by default";
 }
@@ -128,7 +126,6 @@ mod tests {
         13: Revocations ReadLeases
         14: PolicyLog Custody DomainSuspension
         15: PostmasterAliases EmptyAliases JoinTokenRevocation
-        16: SiteSettings KeptMail
     ";
 
     #[test]
