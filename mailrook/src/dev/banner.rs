@@ -35,7 +35,7 @@ pub fn text(ready: &ReadyLine, program: &Path, arguments: &DevArgs, temporary: b
         ready.domain
     );
     for (service, what) in [
-        ("smtp", "mail from remote hosts"),
+        ("smtp", "mail from remote hosts, filtered"),
         ("submission", "mail from users, STARTTLS"),
         ("submissions", "mail from users, TLS"),
         ("lmtp", "mail from a local MTA"),
@@ -179,9 +179,10 @@ fn commands_of(
     let mut text = String::new();
     if let Some(account) = ready.accounts.first() {
         let login = quoted(&format!("{}:{}", account.user, account.password));
-        if let Some(port) = port("smtp") {
+        // On the SMTP port, the filter would stop this forged sender.
+        if let Some(port) = port("lmtp") {
             text += &format!(
-                "  swaks -4 --server localhost:{port} --from you@example.org --to {} --header 'Subject: hello'\n",
+                "  swaks -4 --server localhost:{port} --protocol LMTP --from you@example.org --to {} --header 'Subject: hello'\n",
                 account.user
             );
         }
@@ -242,7 +243,7 @@ mod tests {
                 id: 1,
                 pid: 5,
                 ports: [
-                    ("smtp", 2525),
+                    ("lmtp", 2525),
                     ("imaps", 0),
                     ("http", 8025),
                     ("https", 8443),
