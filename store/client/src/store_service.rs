@@ -55,17 +55,17 @@ impl StoreClient {
                 Ok(encode(&time_ms).into())
             }
             StoreRequestKind::Query if shard == ShardId::META => {
-                let query = MetaQuery::decode(&body).map_err(internal)?;
+                let query = MetaQuery::decode(&body).map_err(GroupFailure::internal)?;
                 let answer = answer_meta_query(&self.inner.groups, &group, &query).await?;
-                Ok(answer.map_err(internal)?.encode().into())
+                Ok(answer.map_err(GroupFailure::internal)?.encode().into())
             }
             StoreRequestKind::Query => {
-                let query = ShardQuery::decode(&body).map_err(internal)?;
+                let query = ShardQuery::decode(&body).map_err(GroupFailure::internal)?;
                 if matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }) {
                     self.count_body_read();
                 }
                 let answer = answer_shard_query(&self.inner.groups, &group, &query).await?;
-                Ok(answer.map_err(internal)?.encode().into())
+                Ok(answer.map_err(GroupFailure::internal)?.encode().into())
             }
             StoreRequestKind::CoveredQuery => {
                 self.inner.groups.serve_covered_query(&group, body).await
@@ -95,14 +95,10 @@ impl StoreClient {
         group: Option<Arc<dyn ConsensusGroup>>,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let request = decode(body).map_err(internal)?;
+        let request = decode(body).map_err(GroupFailure::internal)?;
         let answer = self.serve_lease_request(group, &request).await?;
-        Ok(encode(&answer.map_err(internal)?).into())
+        Ok(encode(&answer.map_err(GroupFailure::internal)?).into())
     }
-}
-
-fn internal(error: impl std::fmt::Display) -> GroupFailure {
-    GroupFailure::Internal(error.to_string())
 }
 
 impl NodeRequestHandler for StoreHandler {

@@ -203,6 +203,10 @@ impl From<StopReason<'_>> for GroupFailure {
 }
 
 impl GroupFailure {
+    pub(crate) fn internal(error: impl ToString) -> GroupFailure {
+        GroupFailure::Internal(error.to_string())
+    }
+
     /// Decodes the error that a [`GroupFailure::Stopped`] stands for, if any.
     pub(crate) fn stop_reason(&self) -> Option<StopReason<'_>> {
         match self {

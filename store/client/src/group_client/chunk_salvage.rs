@@ -71,10 +71,10 @@ impl GroupClient {
         group: &Arc<dyn ConsensusGroup>,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let (hash, number) = decode::<(BlobHash, u32)>(body).map_err(failure)?;
+        let (hash, number) = decode::<(BlobHash, u32)>(body).map_err(GroupFailure::internal)?;
         let (mut condition, cold) = self.inspect(group, hash, number, BTreeMap::new()).await?;
         if !cold.is_empty() {
-            let tier_failure = || failure(StoreError::COLD_TIER);
+            let tier_failure = || GroupFailure::internal(StoreError::COLD_TIER);
             // The caller would mistake a late response for a silent replica.
             let read = timeout(TRY_MAX / 2, self.cold.read(None, &cold)).await;
             let values = read.ok().and_then(Result::ok).ok_or_else(tier_failure)?;
@@ -109,8 +109,8 @@ impl GroupClient {
             sender.send((condition, unfetched.take())).is_ok()
         });
         let _damage = read.await;
-        let (condition, unfetched) = result.await.map_err(failure)?;
-        Ok((condition.map_err(failure)?, unfetched))
+        let (condition, unfetched) = result.await.map_err(GroupFailure::internal)?;
+        Ok((condition.map_err(GroupFailure::internal)?, unfetched))
     }
 
     /// Fails if the node is unreachable, or has no replica that serves reads.
@@ -127,7 +127,12 @@ impl GroupClient {
             let request = wire::encode_request(shard, StoreRequestKind::InspectChunk, &body);
             self.call(node, request).await?
         };
-        Ok((node, decode::<Inspection>(&reply).map_err(failure).map_err(AttemptError::Group)?))
+        Ok((
+            node,
+            decode::<Inspection>(&reply)
+                .map_err(GroupFailure::internal)
+                .map_err(AttemptError::Group)?,
+        ))
     }
 }
 
@@ -157,10 +162,6 @@ fn unconfirmed() -> StoreError {
          when all replicas of the shard work"
             .to_owned(),
     )
-}
-
-fn failure(error: impl std::fmt::Display) -> GroupFailure {
-    GroupFailure::Internal(error.to_string())
 }
 
 #[cfg(test)]

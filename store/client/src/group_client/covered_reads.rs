@@ -100,13 +100,13 @@ impl GroupClient {
         mut body: Bytes,
     ) -> Result<Bytes, GroupFailure> {
         if body.len() < HEAD_BYTES {
-            return Err(failure("truncated query"));
+            return Err(GroupFailure::internal("truncated query"));
         }
         let (term, applied_index) = (body.get_u64_le(), body.get_u64_le());
-        let query = ShardQuery::decode(&body).map_err(failure)?;
+        let query = ShardQuery::decode(&body).map_err(GroupFailure::internal)?;
         let is_covered = self.is_still_covered(group, term, applied_index);
         let answer = self.answer(group, &query, is_covered).await?;
-        Ok(answer.map_err(failure)?.encode().into())
+        Ok(answer.map_err(GroupFailure::internal)?.encode().into())
     }
 
     /// True if this node still leads in `term`, and has applied as much as the sender.
@@ -164,8 +164,4 @@ impl GroupClient {
 /// True if the caller compares the answer with the directory, which may be newer than a shared barrier.
 pub(super) fn needs_new_barrier(answer: &ShardAnswer) -> bool {
     matches!(answer, ShardAnswer::NoSuchAccount | ShardAnswer::AccountNotHere)
-}
-
-pub(super) fn failure(error: impl ToString) -> GroupFailure {
-    GroupFailure::Internal(error.to_string())
 }

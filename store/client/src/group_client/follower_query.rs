@@ -13,10 +13,7 @@ use mailrook_mailbox::{MailboxVersion, ShardAnswer, ShardQuery, answered_version
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    GroupClient,
-    covered_reads::{failure, needs_new_barrier},
-};
+use super::{GroupClient, covered_reads::needs_new_barrier};
 use crate::{
     read_offload::is_long_query,
     wire::{self, GroupFailure, StoreRequestKind},
@@ -61,8 +58,8 @@ impl GroupClient {
         follower: NodeId,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let (head, query) = decode_prefix::<RequestHead>(body).map_err(failure)?;
-        let query = ShardQuery::decode(query).map_err(failure)?;
+        let (head, query) = decode_prefix::<RequestHead>(body).map_err(GroupFailure::internal)?;
+        let query = ShardQuery::decode(query).map_err(GroupFailure::internal)?;
         let is_long = is_long_query(&query);
         let mut is_covered =
             head.covered_index.is_some_and(|index| self.is_still_covered(group, head.term, index));
@@ -71,7 +68,7 @@ impl GroupClient {
                 group.read_barrier_confirmed_by(follower, head.term).await?;
             }
             let read = self.reads.query(group, &query, is_long, execute_versioned);
-            let reply = read.await?.map_err(failure)?;
+            let reply = read.await?.map_err(GroupFailure::internal)?;
             if !is_covered || !needs_new_barrier(&reply.0) {
                 return Ok(encode_exact(&reply).into());
             }

@@ -19,9 +19,7 @@ use mailrook_types::{AccountId, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use super::{
-    AttemptError, CallEffect, GroupClient, busy_leader::CallDeadline, covered_reads::failure,
-};
+use super::{AttemptError, CallEffect, GroupClient, busy_leader::CallDeadline};
 use crate::{
     StoreClient,
     group_routes::CallTarget,
@@ -99,7 +97,7 @@ impl GroupClient {
                     let kind = StoreRequestKind::NoOpCheck;
                     let request = wire::encode_request(shard, kind, &encode(request));
                     decode::<NoOpReply>(&self.call(node, request).await?)
-                        .map_err(|error| AttemptError::Group(failure(error)))
+                        .map_err(|error| AttemptError::Group(GroupFailure::internal(error)))
                 }
             }
         };
@@ -115,7 +113,7 @@ impl GroupClient {
         follower: NodeId,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let request = decode::<NoOpRequest>(body).map_err(failure)?;
+        let request = decode::<NoOpRequest>(body).map_err(GroupFailure::internal)?;
         let barrier = group.read_barrier_confirmed_by(follower, request.term);
         let Some(reply) = request.reply_after(barrier, group).await? else {
             return Ok(encode::<NoOpReply>(&None).into());

@@ -15,7 +15,7 @@ use mailrook_store_api::{Readback, StoreError};
 use mailrook_types::ShardId;
 use tokio::time::timeout;
 
-use super::{AttemptError, CallEffect, GroupClient, covered_reads::failure, internal};
+use super::{AttemptError, CallEffect, GroupClient, internal};
 use crate::{
     StoreClient,
     group_routes::CallTarget,
@@ -60,7 +60,7 @@ impl GroupClient {
         group: &Arc<dyn ConsensusGroup>,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let (command, queries) = decode::<ReadbackRequest>(body).map_err(failure)?;
+        let (command, queries) = decode::<ReadbackRequest>(body).map_err(GroupFailure::internal)?;
         let reply = group.propose(command.into()).await?.to_vec();
         let mut reply: ReadbackReply = (reply, self.read_back(group, &queries).await);
         let encoded = encode(&reply);
@@ -103,7 +103,7 @@ impl GroupClient {
                     let kind = StoreRequestKind::ProposeAndRead;
                     let request = wire::encode_request(shard, kind, &encode(request));
                     decode::<ReadbackReply>(&self.call(node, request).await?)
-                        .map_err(|error| AttemptError::Group(failure(error)))
+                        .map_err(|error| AttemptError::Group(GroupFailure::internal(error)))
                 }
             }
         };

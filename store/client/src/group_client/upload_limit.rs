@@ -114,8 +114,7 @@ impl GroupClient {
         shard: ShardId,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let (account, bytes) = decode::<(AccountId, u64)>(body)
-            .map_err(|error| GroupFailure::Internal(error.to_string()))?;
+        let (account, bytes) = decode::<(AccountId, u64)>(body).map_err(GroupFailure::internal)?;
         let replicas = &self.routes.connectivity.replicas;
         Ok(encode(&replicas.upload_delay(shard, account, bytes)).into())
     }

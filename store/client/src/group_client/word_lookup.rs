@@ -188,8 +188,8 @@ impl StoreClient {
         shard: ShardId,
         body: &[u8],
     ) -> Result<Bytes, GroupFailure> {
-        let (account, request) = decode::<(AccountId, WordRequest)>(body)
-            .map_err(|error| GroupFailure::Internal(error.to_string()))?;
+        let (account, request) =
+            decode::<(AccountId, WordRequest)>(body).map_err(GroupFailure::internal)?;
         let reply = self.ask_local_index(shard, account, request).await;
         Ok(encode(&reply).into())
     }
