@@ -102,6 +102,11 @@ fn primary_goes_on_alone_but_does_not_start_alone() {
     site.machines.kill(&[1]);
     site.deliver("alone");
     site.node().until_status(ALONE);
+    wait_until(TIMEOUT, "the metric of a lone primary", || {
+        let (_, metrics) = http(site.node().port("http"), "/metrics");
+        metrics.contains("\nmailrook_cluster_primary_alone 1").then_some(()).ok_or(metrics)
+    })
+    .unwrap();
     assert_eq!(site.node().readiness().unwrap().0, 200);
 
     site.machines.kill(&[0]);

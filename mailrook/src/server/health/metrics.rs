@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mailrook_account_sync::service::add_status_metrics;
-use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
+use mailrook_admin_api::{ClusterStatus, Finding, FindingKind, ServerStatus, Severity, Subsystem};
 use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_health::{
     EvictedAccounts, HistoryHealth, LoginHealth, OverloadHealth, QueueOverviewCache,
@@ -81,8 +81,22 @@ impl HealthMetrics {
         if let Some(sync) = &status.account_sync {
             add_status_metrics(page, sync);
         }
+        let backlog = status.queue.as_ref().and_then(|queue| queue.undeliverable.as_ref());
+        page.one(
+            MetricKind::Gauge,
+            "queue_undeliverable_deferred_addresses",
+            "Addresses whose new mail is deferred because too much mail is held as undeliverable.",
+            backlog.map_or(0, |backlog| backlog.deferred_addresses),
+        );
         if let Some(cluster) = &status.cluster {
             add_cluster(page, cluster);
+            let mut kinds = status.reported_problems.iter().map(|problem| problem.kind);
+            page.one(
+                MetricKind::Gauge,
+                "cluster_primary_alone",
+                "1 if the primary acknowledges mail without waiting for its standby.",
+                u8::from(kinds.any(|kind| kind == Some(FindingKind::PrimaryAlone))),
+            );
         }
     }
 }
