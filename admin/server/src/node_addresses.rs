@@ -130,8 +130,8 @@ impl RequestHandler {
         // The logins come first, because other nodes unbind those that are not published.
         own.named.sort_by_key(|of| (of.0 != BoundSetting::SmtpLogins.name(), of.clone()));
         own.named.dedup();
-        let mut fits = within_budget();
-        own.named.retain(|(name, address)| fits(name, address));
+        let mut budget = EntryBudget::default();
+        own.named.retain(|(name, address)| budget.charge(name, address));
         // Read first, so that the node of every record is in the list unless it has left.
         let published = policies::list::<NodeAddresses>(directory, None).await?;
         let mut nodes = directory.list(meta_list::nodes()).all().await?;
@@ -166,14 +166,18 @@ impl RequestHandler {
     }
 }
 
-/// Returns a function that adds up the lengths of entries, and is true while they take at most a
-/// third of a stored value.
-pub(crate) fn within_budget() -> impl FnMut(&str, &Address) -> bool {
-    // Punctuation of JSON.
-    const OVERHEAD: usize = 8;
-    let mut bytes = 0;
-    move |name, address| {
-        bytes += name.len() + address.to_string().len() + OVERHEAD;
-        bytes <= POLICY_BYTES_MAX / 3
+/// Space that entries have taken of the third of a stored value that they may fill.
+#[derive(Default)]
+pub(crate) struct EntryBudget {
+    bytes: usize,
+}
+
+impl EntryBudget {
+    /// Charges an entry, and returns true if it still fits.
+    pub(crate) fn charge(&mut self, name: &str, address: &Address) -> bool {
+        // Punctuation of JSON.
+        const OVERHEAD: usize = 8;
+        self.bytes += name.len() + address.to_string().len() + OVERHEAD;
+        self.bytes <= POLICY_BYTES_MAX / 3
     }
 }

@@ -3,6 +3,7 @@
 //! Whoever knew one password may have added others, a second factor or a forwarding. The record
 //! therefore outlasts every change of password, and only a lockout by the site role deletes it.
 
+use futures::future::try_join_all;
 use mailrook_admin_api::RoleGrant;
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{
@@ -33,12 +34,15 @@ impl RequestHandler {
             return Ok(());
         }
         let (directory, mut changes) = (&*self.directory, Vec::<PolicyChange>::new());
-        for address in addresses {
-            let record = self.known_account(&address).await?;
+        let reads = addresses.iter().map(|address| async move {
+            let record = self.known_account(address).await?;
+            let old = policies::get::<Setters>(directory, key(record.id)).await?;
+            Ok::<_, AdminError>((record, old))
+        });
+        for (record, old) in try_join_all(Vec::from_iter(reads)).await? {
             // A grant may have hundreds of domains, too many to store for each account.
             let domains = grant.scope().map(|_| vec![record.address.domain.clone()]);
             let own = RoleGrant { role: grant.role, domains };
-            let old = policies::get::<Setters>(directory, key(record.id)).await?;
             let version_before = Some(old.as_ref().map_or(0, |old| old.version));
             let common = old.map(|old| old.value.0.intersection(&own)).unwrap_or(own);
             let put = policies::put(key(record.id), &Setters(common));

@@ -191,8 +191,14 @@ impl AddressHolds {
         claimed: &BTreeSet<Address>,
     ) -> Result<Option<String>, StoreError> {
         let directory = &*self.directory;
-        for target in targets.iter().filter(|to| !RecipientDelimiters::ALL.users(to).is_empty()) {
-            let site = directory.recipient_delimiters().await?;
+        let may_be_subaddress =
+            |target: &&Address| !RecipientDelimiters::ALL.users(target).is_empty();
+        let targets = Vec::from_iter(targets.iter().filter(may_be_subaddress));
+        if targets.is_empty() {
+            return Ok(None);
+        }
+        let site = directory.recipient_delimiters().await?;
+        for target in targets {
             let delimiters = delimiters_in(directory, &target.domain, site).await?;
             for user in [target.clone()].into_iter().chain(delimiters.users(target)) {
                 if self.is_taken(&user).await? {

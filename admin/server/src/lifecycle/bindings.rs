@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::{AddressHolds, forwardings::READ_TIMEOUT};
 use crate::{
     administrators::lesser_passwords::check_promotion,
-    node_addresses::within_budget,
+    node_addresses::EntryBudget,
     request_handler::{AdminError, AdminResult},
 };
 
@@ -27,14 +27,14 @@ impl AddressHolds {
             let bindings = AccountBindings::read(setting, directory).await?;
             let mut entries = self.entries(setting).await?;
             entries.retain(|entry| !bindings.contains(entry));
-            let mut fits = within_budget();
+            let mut budget = EntryBudget::default();
             // The bindings share one value. Entries beyond its size match by address.
             for entry in bindings.entries() {
-                fits(setting.name(), &entry);
+                budget.charge(setting.name(), &entry);
             }
             for entry in entries {
                 if let Some(record) = self.account_named(setting, &entry).await?
-                    && fits(setting.name(), &entry)
+                    && budget.charge(setting.name(), &entry)
                 {
                     bindings.replace(&entry, Some(record.id), directory).await?;
                 }
