@@ -17,7 +17,7 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{NodeRecord, meta_command, meta_query},
 };
-use mailrook_types::{Timestamp, millis};
+use mailrook_types::{Feature, Timestamp, millis};
 
 pub use self::timer::UpgradeTimer;
 use crate::{LocalNode, refusals::nothing_to_raise};
@@ -121,7 +121,9 @@ impl FeatureLevelUpgrade {
     }
 
     pub(crate) async fn raise(&self, to: u32) -> Result<(), AdminError> {
-        Box::pin(store_opt_outs(&self.local.client)).await?;
+        if to >= Feature::CommonDefaults.level() {
+            Box::pin(store_opt_outs(&self.local.client)).await?;
+        }
         let raise = meta_command::raise_feature_level(to);
         self.local.client.write(raise).await??;
         tracing::info!(level = to, "raised the feature level");
