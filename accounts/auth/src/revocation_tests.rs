@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
+use futures::FutureExt;
 use mailrook_directory::domain_controls::DomainSuspension;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId,

@@ -3,7 +3,10 @@
 use mailrook_config::OauthConfig;
 use mailrook_oauth::{HttpUrl, TokenVerifier};
 use mailrook_shared_state::policies;
-use mailrook_store_api::meta::{CredentialScope, PolicyKind, PolicySelection};
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{CredentialScope, PolicyKind, PolicySelection},
+};
 use mailrook_types::AccountId;
 
 use super::*;

@@ -303,7 +303,7 @@ async fn sweep_binds_forwarding_of_an_earlier_release() {
     let change =
         SieveChange::SetForwarding(Forwarding { targets: vec![bob], ..Forwarding::default() });
     let unbound = AccountOperation::Sieve(SieveOperation { if_in_state: None, change });
-    let store: &dyn mailrook_store_api::Mailstore = &server.twin;
+    let store: &dyn Mailstore = &server.twin;
     let mut sequence = store.open_operation_sequence().await.unwrap();
     store.execute_operation(&mut sequence, ann.id, unbound).await.unwrap().unwrap();
     server.handler.bind_forwardings().await.unwrap();
