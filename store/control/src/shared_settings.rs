@@ -7,8 +7,7 @@ use thiserror::Error;
 
 use crate::wire::{self, RemoteError};
 
-/// First byte of the request, before the token's secret. Older versions refuse it as an unknown
-/// version of the join request, so it needs no feature level.
+/// First byte of the request, before the token's secret. No join request has this version.
 const REQUEST_TAG: u8 = 127;
 
 /// The settings, or the reason why the token was not accepted.
@@ -17,7 +16,7 @@ pub(crate) type SettingsResponse = Result<String, RemoteError>;
 /// Failure to fetch the shared settings.
 #[derive(Debug, Error)]
 pub enum SharedSettingsError {
-    /// The members run an older version or have too many settings. The machine can still join.
+    /// The members have too many settings. The machine can still join.
     #[error("{0}")]
     NotProvided(String),
     /// No member is reachable and accepts the token.

@@ -272,7 +272,7 @@ async fn slot_move(directory: &dyn AccountDirectory) -> Result<Option<SlotMove>,
 }
 
 /// Describes the remaining slot moves for the operator; `None` if the slots are balanced across
-/// `all` shards. Requires feature level 3, because older nodes do not support the query.
+/// `all` shards.
 ///
 /// # Errors
 /// Fails if the meta group is unreachable.

@@ -127,8 +127,8 @@ pub enum RecoveryError {
     /// The node's plan is not the one that the request expects.
     #[error("another `mailrook recover` has changed the plan")]
     Conflict,
-    /// The node runs a release without agents.
-    #[error("it runs an older release: upgrade it, or use `mailrook cluster recover`")]
+    /// The node does not know the request.
+    #[error("it does not support this request: upgrade it")]
     Unsupported,
     /// The node has removed the sender, or declared it lost.
     #[error("it has gone on without this node")]

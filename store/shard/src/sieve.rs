@@ -50,15 +50,6 @@ pub struct Vacation {
     pub html_body: Option<String>,
 }
 
-impl Vacation {
-    /// True if a message that arrives at `now` is answered.
-    pub fn is_active_at(&self, now: Timestamp) -> bool {
-        self.is_enabled
-            && self.from.is_none_or(|from| from <= now)
-            && self.until.is_none_or(|until| now < until)
-    }
-}
-
 /// Forwarding of all incoming mail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedForwarding", into = "EncodedForwarding")]

@@ -13,7 +13,7 @@ const VERSION_WITH_KEYS: u8 = 2;
 const VERSION_WITH_SUMMARY: u8 = 3;
 
 /// Reads the thread keys at the start of a message's details. Returns `None` for the older formats
-/// without keys, which are sent below feature level 12.
+/// without keys, which were stored below feature level 12.
 pub fn read_thread_keys(detail: &[u8]) -> Option<Vec<u64>> {
     let [VERSION_WITH_KEYS | VERSION_WITH_SUMMARY, len, rest @ ..] = detail else {
         return None;
