@@ -60,9 +60,7 @@ impl RequestHandler {
             }
             LifecycleRequest::AccountRename { from, to, keep_old_address } => {
                 let is_restored = from.local.as_str().starts_with(RESTORE_STAGING_PREFIX);
-                let command =
-                    |from, to| MetaCommand::RenameAccountWithAlias { from, to, keep_old_address };
-                let renamed = self.rename_account(from, to, command).await?;
+                let renamed = self.rename_account(from, to, keep_old_address).await?;
                 // The restore is complete; its forwardings work by address without the sweep.
                 if is_restored && let Err(error) = self.request_forwarding_sweep().await {
                     tracing::warn!(%error, "cannot schedule the binding of forwarding targets");

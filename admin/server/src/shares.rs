@@ -148,7 +148,7 @@ impl RequestHandler {
         &self,
         from: Address,
         to: Address,
-        command: impl FnOnce(Address, Address) -> MetaCommand + Send,
+        keep_old_address: bool,
     ) -> AdminResult {
         let record = self.directory.account_by_address(&from).await?;
         if let Some(record) = &record {
@@ -159,7 +159,8 @@ impl RequestHandler {
             Some(account) => Some(RevokedDomainAccess::revoke(&*self.mailstore, account).await?),
             None => None,
         };
-        let renamed = self.change(command(from, to)).await;
+        let renamed =
+            self.change(MetaCommand::RenameAccountWithAlias { from, to, keep_old_address }).await;
         if let (Err(AdminError::Refused(_)), Some(shares)) = (&renamed, shares) {
             shares.restore(&*self.mailstore).await?;
         }

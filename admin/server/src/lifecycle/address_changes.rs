@@ -44,7 +44,10 @@ impl RequestHandler {
             MetaCommand::AddDomainAlias { alias, primary } => {
                 return self.refuse_held(self.domain_claims(primary, alias).await?).await;
             }
-            MetaCommand::RenameAccount { from, to } if is_staged(from) => {
+            MetaCommand::RenameAccount { from, to }
+            | MetaCommand::RenameAccountWithAlias { from, to, .. }
+                if is_staged(from) =>
+            {
                 return self.guard_restore(to, from).await;
             }
             MetaCommand::RemoveAccount(address) if is_staged(address) => return Ok(()),

@@ -95,6 +95,19 @@ async fn named_address_is_held_on_every_way_until_it_is_released() {
 }
 
 #[tokio::test]
+async fn redirect_to_a_removed_account_does_not_hold_up_its_restore() {
+    let site = site_with(&[ANN, BOB]).await;
+    redirect(&site, ANN, BOB).await;
+    site.run("account-remove", json!({"address": BOB})).await;
+    assert!(is_held(&site, "account-add", json!({"address": BOB})).await);
+    let staged = "restoring-1@a.test";
+    let step = json!({"step": "account", "enabled": false, "passwords": [],
+        "quota_bytes": 1000, "quota_messages": 10});
+    site.run("restore", json!({"user": staged, "step": step})).await;
+    site.run("lifecycle/account-rename", json!({"from": staged, "to": BOB})).await;
+}
+
+#[tokio::test]
 async fn trial_sync_of_new_settings_does_not_count_a_held_address() {
     let site = site_with(&[ANN, BOB]).await;
     redirect(&site, ANN, BOB).await;
