@@ -85,9 +85,8 @@ pub struct ServerHealth {
     pub usable: bool,
     pub not_ready_because: Vec<String>,
     /// Reasons why the server is unavailable, or why its replicas have not caught up since it
-    /// started. Draining is not one. Older servers omit the field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub not_synced_because: Option<Vec<String>>,
+    /// started. Draining is not one.
+    pub not_synced_because: Vec<String>,
 }
 
 /// A certificate presented to clients.

@@ -14,11 +14,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Waits until the server is ready and its replicas have caught up.
 pub fn synced(wait: Duration, context: &Context) -> Result<(), CliError> {
     retry(wait, || {
-        let health = context.send(AdminRequest::health())?;
-        let Some(reasons) = health.not_synced_because else {
-            let text = "the server is too old for --synced: use --safe-to-stop";
-            return Err(CliError::Refused(text.to_owned()));
-        };
+        let reasons = context.send(AdminRequest::health())?.not_synced_because;
         match reasons.is_empty() {
             true => Ok(()),
             false => Err(CliError::Unreachable(format!("not synced: {}", reasons.join(", ")))),

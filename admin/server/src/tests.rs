@@ -92,7 +92,7 @@ fn health(not_ready_because: Vec<String>) -> ServerHealth {
     ServerHealth {
         ready: not_ready_because.is_empty(),
         usable: true,
-        not_synced_because: None,
+        not_synced_because: Vec::new(),
         not_ready_because,
     }
 }

@@ -106,7 +106,7 @@ impl RunningServer {
         ServerHealth {
             ready: not_ready_because.is_empty(),
             usable: !stops && !self.is_cut_off(),
-            not_synced_because: Some(not_synced_because),
+            not_synced_because,
             not_ready_because,
         }
     }

@@ -90,7 +90,7 @@ impl mailrook_admin_server::StartupHost for StartupStatus {
             ready: false,
             usable: !peers.is_some_and(|peers| peers.may_go_on_without_this()),
             not_ready_because: vec![known.waits_for.clone()],
-            not_synced_because: Some(vec![known.waits_for.clone()]),
+            not_synced_because: vec![known.waits_for.clone()],
         }
     }
 

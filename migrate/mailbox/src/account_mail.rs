@@ -215,15 +215,6 @@ impl AccountMail {
         self.call(request::delete(folder.clone())).await
     }
 
-    /// Renames a folder with its children, as IMAP's RENAME does.
-    pub async fn rename_folder(
-        &self,
-        from: &MailboxName,
-        to: &MailboxName,
-    ) -> Result<(), MailError> {
-        self.call(request::rename(from.clone(), to.clone())).await
-    }
-
     /// Subscribes to a name or unsubscribes from it. The folder need not exist.
     pub async fn subscribe(&self, name: &MailboxName, subscribed: bool) -> Result<(), MailError> {
         self.call(request::subscribe(name.clone(), subscribed)).await

@@ -169,11 +169,6 @@ calls! {
         Response::Done => (),
     }
 
-    pub(crate) fn rename(from: MailboxName, to: MailboxName) -> () {
-        Request::Rename(from, to);
-        Response::Done => (),
-    }
-
     pub(crate) fn subscribe(name: MailboxName, subscribed: bool) -> () {
         Request::Subscribe(name, subscribed);
         Response::Done => (),

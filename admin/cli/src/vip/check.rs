@@ -52,7 +52,7 @@ mod tests {
     fn verdicts(ready: bool, usable: bool) -> [bool; 2] {
         let why = if ready { Vec::new() } else { vec!["draining".to_owned()] };
         let health =
-            ServerHealth { ready, usable, not_ready_because: why, not_synced_because: None };
+            ServerHealth { ready, usable, not_ready_because: why, not_synced_because: Vec::new() };
         [false, true].map(|must_be_ready| judge(&health, must_be_ready).is_ok())
     }
 
