@@ -99,9 +99,8 @@ pub struct CertificateInfo {
     pub expires: String,
     /// Seconds until expiry; negative once the certificate has expired.
     pub expires_in_seconds: i64,
-    /// Total validity period; older servers omit it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lifetime_seconds: Option<u64>,
+    /// Total validity period.
+    pub lifetime_seconds: u64,
 }
 
 /// A certificate that could not be ordered or renewed. Any existing certificate stays in use.

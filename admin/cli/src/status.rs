@@ -492,7 +492,7 @@ mod tests {
             name: "/etc/a.pem".to_owned(),
             expires: "2026-01-01T00:00:00Z".to_owned(),
             expires_in_seconds: -5,
-            lifetime_seconds: None,
+            lifetime_seconds: u64::MAX,
         }];
         let shown = text(&status);
         let wanted = "mail.example.org: ready, with problems:\n  The certificate /etc/a.pem expired at 2026-01-01T00:00:00Z";

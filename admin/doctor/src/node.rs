@@ -199,7 +199,7 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
 
 fn judge_expiry(notes: &mut FindingsBuilder, certificate: &CertificateInfo) {
     let CertificateInfo { name, expires, .. } = certificate;
-    let lifetime = Duration::from_secs(certificate.lifetime_seconds.unwrap_or(u64::MAX));
+    let lifetime = Duration::from_secs(certificate.lifetime_seconds);
     let (severity, found) = match u64::try_from(certificate.expires_in_seconds) {
         Err(_) | Ok(0) => (
             Severity::Broken,

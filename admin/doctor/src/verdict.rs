@@ -222,7 +222,8 @@ mod tests {
             verdict(|status| status["cluster"]["groups"][2]["leader"] = Value::Null),
             "Broken: Delivery of mail for shard 2 is paused: no leader has been elected."
         );
-        let expired = json!([{"name": "a", "expires": "", "expires_in_seconds": -1}]);
+        let expired =
+            json!([{"name": "a", "expires": "", "expires_in_seconds": -1, "lifetime_seconds": 1}]);
         for (field, value, start) in [
             (
                 "cluster_unreached",

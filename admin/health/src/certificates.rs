@@ -47,7 +47,7 @@ pub fn certificate_infos(expiries: &[CertificateExpiry]) -> Vec<CertificateInfo>
         expires_in_seconds: i64::try_from(expiry.expires.as_secs())
             .unwrap_or(i64::MAX)
             .saturating_sub(Timestamp::now().as_secs()),
-        lifetime_seconds: Some(lifetime(expiry).as_secs()),
+        lifetime_seconds: lifetime(expiry).as_secs(),
     };
     expiries.iter().map(info).collect()
 }

@@ -30,25 +30,18 @@ impl RequestHandler {
                 let record = self.known_account(&address).await?;
                 let reason = SessionEndMessage::parse(APP_PASSWORD_REMOVED)
                     .map_err(|error| AdminError::Internal(error.to_string()))?;
-                let sessions = self.host.sessions();
-                let end_sessions = || {
-                    let (user, name) = (record.address.clone(), name.clone());
-                    sessions.end_of_password(user, record.id, name, reason.clone())
-                };
                 // Removing the password would close its sessions anyway. Notifying the nodes first
                 // lets the reply list them.
                 let mut passwords = record.credentials.iter();
-                let mut ended =
+                let ended =
                     match passwords.any(|known| known.name == name && is_app_password(known)) {
-                        true => end_sessions().await?,
+                        true => {
+                            let (user, sessions) = (record.address.clone(), self.host.sessions());
+                            sessions.end_of_password(user, record.id, name.clone(), reason).await?
+                        }
                         false => SessionsEnded::default(),
                     };
                 mailrook_auth::remove_app_password(directory, &address, &name).await?;
-                // A client may have logged in again meanwhile.
-                let late = end_sessions().await?;
-                ended.ended += late.ended;
-                ended.ids.extend(late.ids);
-                ended.unreached = late.unreached;
                 Ok(AdminReply::Ended(ended))
             }
             AdminRequest::SecondFactorOff { address } => {

@@ -22,7 +22,7 @@ pub(super) enum Recipients {
     Known,
     /// It has lost all of them.
     Gone,
-    /// It has a new one, or the server is too old to tell.
+    /// It has a new one.
     New,
 }
 

@@ -127,8 +127,6 @@ pub struct SharedRecords<'a> {
     pub directory: &'a dyn AccountDirectory,
     /// Id of this cluster.
     pub cluster: u128,
-    /// Lock held during an update: a snapshot, a prune and a verification may end at the same time.
-    pub updating: &'a tokio::sync::Mutex<()>,
 }
 
 impl SharedRecords<'_> {
@@ -168,7 +166,7 @@ impl SharedRecords<'_> {
         Ok(self.own_records(RECORDS.get(self.directory).await?))
     }
 
-    /// Updates the records. `change` runs again if another node wrote them in the meantime.
+    /// Updates the records. `change` runs again if another task or node wrote them in the meantime.
     ///
     /// # Errors
     /// Fails if the account directory is unreachable.
@@ -176,7 +174,6 @@ impl SharedRecords<'_> {
         &self,
         mut change: impl FnMut(&mut BackupRecords),
     ) -> Result<(), ServiceError> {
-        let _updating = self.updating.lock().await;
         let edit = |stored: Option<BackupRecords>| {
             let before = self.own_records(stored.clone());
             let mut records = before.clone();
@@ -255,27 +252,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn concurrent_first_uses_get_the_same_secrets() {
-        let shared = SharedRecords {
-            updating: &tokio::sync::Mutex::default(),
-            directory: &SlowDirectory(MemoryCluster::new()),
-            cluster: 1,
-        };
-        let (first, second) = tokio::join!(shared.secrets(), shared.secrets());
-        assert!(first.unwrap() == second.unwrap());
-    }
-
-    #[tokio::test]
     async fn racing_coordinators_get_the_stored_secrets() {
         let directory = SlowDirectory(MemoryCluster::new());
-        let locks: [tokio::sync::Mutex<()>; 2] = Default::default();
         // The second cluster finds the secrets of the first, as after a restore.
         for cluster in [1, 2] {
-            let [one, other] = locks.each_ref().map(|updating| SharedRecords {
-                updating,
-                directory: &directory,
-                cluster,
-            });
+            let [one, other] = [(); 2].map(|()| SharedRecords { directory: &directory, cluster });
             let (first, second) = tokio::join!(one.secrets(), other.secrets());
             let stored = one.stored_secrets().await.unwrap().unwrap();
             assert!(first.unwrap() == stored && second.unwrap() == stored);
@@ -285,12 +266,7 @@ mod tests {
     #[tokio::test]
     async fn racing_coordinators_keep_both_updates() {
         let directory = SlowDirectory(MemoryCluster::new());
-        let locks: [tokio::sync::Mutex<()>; 2] = Default::default();
-        let [one, other] = locks.each_ref().map(|updating| SharedRecords {
-            updating,
-            directory: &directory,
-            cluster: 1,
-        });
+        let [one, other] = [(); 2].map(|()| SharedRecords { directory: &directory, cluster: 1 });
         let (first, second) = tokio::join!(
             one.update(|records| records.verified_ms = Some(1)),
             other.update(|records| records.manually_verified_ms = Some(2)),
@@ -304,8 +280,7 @@ mod tests {
     #[tokio::test]
     async fn a_restored_cluster_gets_new_secrets_and_records() {
         let store = MemoryCluster::new();
-        let updating = tokio::sync::Mutex::default();
-        let shared = |cluster| SharedRecords { updating: &updating, directory: &store, cluster };
+        let shared = |cluster| SharedRecords { directory: &store, cluster };
         let secrets = shared(1).secrets().await.unwrap();
         assert!(shared(1).secrets().await.unwrap() == secrets);
         let update = |records: &mut BackupRecords| records.verified_ms = Some(7);

@@ -92,8 +92,6 @@ pub struct BackupService {
     maintenance: Mutex<MaintenanceState>,
     /// Held while a repository is created, because concurrent creations would assign different ids.
     creating: tokio::sync::Mutex<()>,
-    /// See [`SharedRecords::updating`].
-    updating: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -137,7 +135,6 @@ impl BackupService {
             failure: Mutex::default(),
             maintenance: Mutex::default(),
             creating: tokio::sync::Mutex::default(),
-            updating: tokio::sync::Mutex::default(),
         })
     }
 
@@ -164,11 +161,7 @@ impl BackupService {
     }
 
     pub(crate) fn shared(&self) -> SharedRecords<'_> {
-        SharedRecords {
-            directory: &self.replicas.directory,
-            cluster: self.cluster,
-            updating: &self.updating,
-        }
+        SharedRecords { directory: &self.replicas.directory, cluster: self.cluster }
     }
 
     /// Runs scheduled backups until shutdown, and then cancels the reads in progress.

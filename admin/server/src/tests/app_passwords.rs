@@ -36,7 +36,7 @@ async fn an_app_password_is_shown_once_and_ends_its_sessions() {
         ended["ids"][0],
         "u@example.test, account a1, \"Old phone\": your app password was removed"
     );
-    assert_eq!(ended["ended"], 2, "one before the removal, and one after");
+    assert_eq!(ended["ended"], 1);
     assert!(server.ask(named("app-password-remove")).await["refused"].is_string());
     let off = server.ask(about("second-factor-off")).await;
     assert_eq!(off, json!({"done": true}));
