@@ -277,16 +277,6 @@ fn split_at_sign(text: &str) -> Result<(&str, &str), AddressError> {
     text.rsplit_once('@').ok_or(AddressError::NoAt)
 }
 
-impl ReversePath {
-    /// True for the null sender, or an address that [`Address::parse`] accepts.
-    pub fn is_strictly_valid(&self) -> bool {
-        match self {
-            ReversePath::Null => true,
-            ReversePath::Address(address) => address.is_strictly_valid(),
-        }
-    }
-}
-
 impl fmt::Display for Domain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

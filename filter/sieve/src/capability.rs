@@ -38,7 +38,7 @@ pub const CAPABILITIES: &[&str] = &[
 ];
 
 /// Capability of the comparator `i;unicode-casemap` (RFC 5051).
-pub const UNICODE_CASEMAP: &str = "comparator-i;unicode-casemap";
+pub(crate) const UNICODE_CASEMAP: &str = "comparator-i;unicode-casemap";
 
 /// URI schemes that `notify` supports.
 pub const NOTIFY_METHODS: &[&str] = &["mailto"];

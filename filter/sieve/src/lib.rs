@@ -49,7 +49,7 @@ mod syntax;
 mod tests;
 
 pub use action::{Action, ActionKind, Notify, Store, Vacation};
-pub use capability::{CAPABILITIES, NOTIFY_METHODS, UNICODE_CASEMAP};
+pub use capability::{CAPABILITIES, NOTIFY_METHODS};
 pub use compiler::compile;
 pub use diagnostic::{CompileErrors, Diagnostic};
 pub use facts::{Facts, Need, Question, ScriptRef};

@@ -10,13 +10,11 @@ use crate::{Diagnostic, ScriptRef};
 pub struct CompileOptions {
     /// Maximum size of the source; [`SCRIPT_BYTES_MAX`] by default.
     pub script_bytes_max: usize,
-    /// Capabilities that `require` refuses and `ihave` denies.
-    pub disabled_extensions: Vec<String>,
 }
 
 impl Default for CompileOptions {
     fn default() -> Self {
-        Self { script_bytes_max: SCRIPT_BYTES_MAX, disabled_extensions: Vec::new() }
+        Self { script_bytes_max: SCRIPT_BYTES_MAX }
     }
 }
 

@@ -99,8 +99,7 @@ pub(crate) enum GroupFailure {
     },
     /// The request cannot be read, or the group has an internal error.
     Internal(String),
-    /// The request depends on damaged data. Older versions cannot decode this variant, and treat it
-    /// as [`GroupFailure::Internal`].
+    /// The request depends on damaged data.
     Damaged {
         cause: String,
     },

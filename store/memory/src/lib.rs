@@ -97,7 +97,6 @@ struct State {
     refusal: Mutex<Option<CommandRefusal>>,
     loses_notices: AtomicBool,
     detail_format: Mutex<DetailFormat>,
-    level: AtomicU32,
     /// Difference between log time and the clock of this machine.
     ahead_ms: AtomicI64,
     clients: AtomicU64,
@@ -127,7 +126,6 @@ impl MemoryCluster {
             refusal: Mutex::default(),
             loses_notices: AtomicBool::new(false),
             detail_format: Mutex::default(),
-            level: AtomicU32::new(u32::MAX),
             ahead_ms: AtomicI64::new(0),
             clients: AtomicU64::new(2),
             sequences: AtomicU64::new(1),
@@ -227,11 +225,6 @@ impl MemoryCluster {
     /// Sets the format of the messages that are stored from now on.
     pub fn set_detail_format(&self, format: DetailFormat) {
         *self.0.detail_format.lock() = format;
-    }
-
-    /// Sets the level by which [`Mailstore::has_feature`] answers. The default is the highest.
-    pub fn set_level(&self, level: u32) {
-        self.0.level.store(level, Ordering::SeqCst);
     }
 
     /// Advances the log time.
@@ -768,8 +761,9 @@ impl Mailstore for MemoryCluster {
 
     fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
         async move {
-            self.check_reachable()?;
-            Ok(self.0.level.load(Ordering::SeqCst) >= feature.level())
+            let settings = mailrook_meta::meta_query::cluster_settings();
+            let answer = AccountDirectory::query(self, settings.request).await?;
+            Ok(settings.decoder.decode(answer)?.feature_level >= feature.level())
         }
         .boxed()
     }

@@ -117,11 +117,6 @@ impl ShardSlotMap {
         self.epoch
     }
 
-    /// True if slots have moved or are about to, which implies that all nodes support slot moves.
-    pub fn has_moved(&self) -> bool {
-        self.epoch >= MOVED_EPOCH
-    }
-
     /// Shard of a slot; numbers beyond [`TABLE_SLOTS`] wrap around.
     pub fn shard_of(&self, slot: u16) -> ShardId {
         self.shards[usize::from(slot) % TABLE_SLOTS]

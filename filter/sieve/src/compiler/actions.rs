@@ -17,7 +17,7 @@ const SECONDS_PER_DAY: u64 = 86_400;
 /// Priorities of the old `notify`, in the order of `:importance`.
 const PRIORITIES: [&str; 3] = ["high", "normal", "low"];
 
-impl Compiler<'_> {
+impl Compiler {
     pub(super) fn action(&mut self, arguments: &mut Arguments<'_>) -> Compiled<ActionCommand> {
         Ok(match arguments.name() {
             "keep" | "fileinto" => ActionCommand::Store(self.store(arguments)?),

@@ -10,7 +10,7 @@ use crate::flags;
 use crate::modifier::Modifier;
 use crate::program::{Change, FlagOperation, Text, Variable};
 
-impl Compiler<'_> {
+impl Compiler {
     /// Compiles a command that changes variables, flags or the header. `None` for any other
     /// command.
     pub(super) fn change(&mut self, arguments: &mut Arguments<'_>) -> Compiled<Option<Change>> {

@@ -56,7 +56,7 @@ struct Options {
     zone: Option<Zone>,
 }
 
-impl Compiler<'_> {
+impl Compiler {
     pub(super) fn comparison(
         &mut self,
         arguments: &mut Arguments<'_>,

@@ -9,7 +9,7 @@ use crate::limits::{DUPLICATE_SECONDS_DEFAULT, DUPLICATE_SECONDS_MAX};
 use crate::program::{Check, DuplicateTest, Test, TestKind};
 use crate::syntax::Node;
 
-impl Compiler<'_> {
+impl Compiler {
     pub(super) fn test(&mut self, node: &Node) -> Compiled<Test> {
         let arguments = &mut Arguments::new(node);
         let kind = match arguments.name() {

@@ -10,7 +10,7 @@ use crate::syntax::Node;
 /// Maximum length of an included script's name (RFC 5804 §1.6 asks for 128 characters).
 const SCRIPT_NAME_BYTES_MAX: usize = 512;
 
-impl Compiler<'_> {
+impl Compiler {
     pub(super) fn top_level(&mut self, nodes: &[Node]) -> Block {
         let requires = nodes.iter().take_while(|node| node.name == "require").count();
         for node in &nodes[..requires] {

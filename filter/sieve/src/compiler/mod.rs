@@ -38,7 +38,7 @@ pub fn compile(source: &[u8], options: &CompileOptions) -> Result<Script, Compil
         syntax::parse(source)
     };
     let nodes = parsed.map_err(|problem| CompileErrors(locate(vec![problem])))?;
-    let mut compiler = Compiler { disabled: &options.disabled_extensions, ..Compiler::default() };
+    let mut compiler = Compiler::default();
     let commands = compiler.top_level(&nodes);
     if !compiler.errors.is_empty() {
         return Err(CompileErrors(locate(compiler.errors)));
@@ -60,8 +60,7 @@ pub fn compile(source: &[u8], options: &CompileOptions) -> Result<Script, Compil
 type Compiled<T> = Result<T, Problem>;
 
 #[derive(Default)]
-struct Compiler<'c> {
-    disabled: &'c [String],
+struct Compiler {
     enabled: Vec<&'static str>,
     /// The script being built, including the metadata that callers can query.
     script: Script,
@@ -75,7 +74,7 @@ struct Compiler<'c> {
     regex_bytes: usize,
 }
 
-impl Compiler<'_> {
+impl Compiler {
     fn has(&self, extension: &str) -> bool {
         self.enabled.contains(&extension)
     }
@@ -89,11 +88,10 @@ impl Compiler<'_> {
             .problem(format!("'{name}' needs require \"{extension}\" at the start of the script")))
     }
 
-    /// Returns the extensions that a capability enables, unless it is unknown or disabled.
+    /// Returns the extensions that a capability enables, unless it is unknown.
     fn available(&self, name: &[u8]) -> Option<Vec<&'static str>> {
         let extensions = capability::enabled_by(name);
-        let is_disabled = self.disabled.iter().any(|name| extensions.contains(&name.as_str()));
-        (!extensions.is_empty() && !is_disabled).then_some(extensions)
+        (!extensions.is_empty()).then_some(extensions)
     }
 
     fn enable(&mut self, extensions: Vec<&'static str>) {

@@ -11,7 +11,7 @@ use crate::program::{Piece, Text, Variable};
 /// Maximum length of a variable's name, as in Pigeonhole.
 const NAME_BYTES_MAX: usize = 64;
 
-impl Compiler<'_> {
+impl Compiler {
     pub(super) fn text(&mut self, arguments: &mut Arguments<'_>, role: &str) -> Compiled<Text> {
         let source = arguments.string(role)?;
         self.template(arguments.at, source)

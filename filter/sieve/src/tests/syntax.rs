@@ -133,19 +133,6 @@ fn each_extension_must_be_required() {
 }
 
 #[test]
-fn disabled_extension_cannot_be_reached_by_another_name() {
-    let options = CompileOptions {
-        disabled_extensions: vec!["vacation".into()],
-        ..CompileOptions::default()
-    };
-    assert_refused(compile(b"require \"vacation\";", &options), "not supported");
-    assert_refused(compile(b"require \"vacation-seconds\";", &options), "not supported");
-    let guarded =
-        compile(b"require \"ihave\"; if ihave \"vacation\" { vacation \"a\"; }", &options);
-    assert_eq!(summary(&outcome_with(&guarded.unwrap(), MESSAGE, |_| {})), "keep");
-}
-
-#[test]
 fn latin1_is_a_warning_in_strings_but_not_in_comments() {
     let source = b"# B\xfcro\nif header \"subject\" \"B\xfcro\" {}";
     let script = compile(source, &CompileOptions::default()).unwrap();

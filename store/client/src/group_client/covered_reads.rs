@@ -1,7 +1,7 @@
 //! Account queries that need no read barrier, because their session's
 //! [`SharedBarrier`] covers them.
 //!
-//! Body of a [`StoreRequestKind::CoveredQuery`]:
+//! Body of a [`StoreRequestKind::CoveredQuery`], which only release 0.5.0 sends:
 //!
 //! ```text
 //! 0    term            u64, little-endian: the leader's term at the earlier barrier
@@ -86,7 +86,8 @@ impl GroupClient {
         let answer = match self.encode_follower_query(shard, node, query, covered_term) {
             Some(request) => decode::<VersionedAnswer>(&self.call(node, request).await?),
             None => {
-                let reply = self.call(node, self.encode_query(shard, query, covered_term)).await?;
+                let request = wire::encode_request(shard, StoreRequestKind::Query, &query.encode());
+                let reply = self.call(node, request).await?;
                 ShardAnswer::decode(&reply).map(|answer| (answer, None))
             }
         };
@@ -130,18 +131,6 @@ impl GroupClient {
             CallTarget::Remote(_) => self.local_replica(shard)?.leader_and_term()?,
         };
         (leader == self.target_node(target)).then_some(Leadership { shard, leader, term })
-    }
-
-    fn encode_query(&self, shard: ShardId, query: &ShardQuery, covered_term: Option<u64>) -> Bytes {
-        let query = query.encode();
-        if let Some(term) = covered_term
-            && let Some(replica) = self.local_replica(shard)
-        {
-            let head = [term, replica.status().applied_index].map(u64::to_le_bytes);
-            let body = [head.as_flattened(), query.as_slice()].concat();
-            return wire::encode_request(shard, StoreRequestKind::CoveredQuery, &body);
-        }
-        wire::encode_request(shard, StoreRequestKind::Query, &query)
     }
 
     async fn answer(

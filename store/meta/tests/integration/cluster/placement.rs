@@ -163,14 +163,14 @@ fn slots_move_to_a_shard_that_was_added() {
     let mut group = Group::with_one_node();
     group.done(set_shards(&[3]));
     let before = slots(&group);
-    assert!(!before.has_moved());
+    assert!(before.epoch() < 2);
     let begun =
         SlotMove { id: 1, slots: vec![0, 2], from: ShardId(1), to: ShardId(3), finished: false };
     let reply = group.done(begin(1, &[0, 2], 1, 3));
     assert_eq!(reply, MetaReply::SlotMove(Box::new(begun.clone())));
     assert_eq!(pending(&group), Some(begun.clone()));
     let map = slots(&group);
-    assert_eq!((map.epoch(), map.has_moved()), (2, true));
+    assert_eq!(map.epoch(), 2);
     assert_eq!(dealt(&map), dealt(&before), "it has only begun");
     let refused = group.refused(MetaCommand::ForgetSlotMove { id: 1 });
     assert!(refused.contains("not finished"), "{refused}");
@@ -230,7 +230,7 @@ fn an_older_clusters_slots_move_too() {
     group.forget_slot_map();
     assert_eq!(slots(&group).epoch(), 0);
     group.done(begin(0, &[0], 1, 2));
-    assert!(slots(&group).has_moved());
+    assert!(slots(&group).epoch() >= 2);
     group.done(MetaCommand::FinishSlotMove { id: 1 });
     group.done(MetaCommand::ForgetSlotMove { id: 1 });
     assert_eq!(slots(&group).shard_of(0), ShardId(2));
