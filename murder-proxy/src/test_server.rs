@@ -73,6 +73,6 @@ pub(crate) async fn connect_tls(
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(&trusted.chain).unwrap()).unwrap();
     let name = ServerName::try_from("mail.example.test").unwrap();
-    let tls = new_tls_connector(roots).unwrap();
+    let tls = new_tls_connector(roots);
     tls.connect(name, TcpStream::connect(address).await?).await
 }

@@ -48,7 +48,7 @@ impl Connector {
         if config.urls.iter().any(|url| connector.uses_tls(url)) {
             let roots = mailrook_net::trusted_roots(config.ca_file.as_deref())
                 .map_err(|error| format!("ldap.ca_file: {error}"))?;
-            let tls = mailrook_net::new_tls_connector(roots).map_err(|error| error.to_string())?;
+            let tls = mailrook_net::new_tls_connector(roots);
             connector.tls = Some(Arc::clone(tls.config()));
         }
         Ok(connector)

@@ -128,5 +128,5 @@ fn connector_from_ca_file(ca_file: Option<&Path>) -> Result<TlsConnector, TokenV
             roots
         }
     };
-    new_tls_connector(roots).map_err(|error| TokenVerifierSetupError::Tls(error.to_string()))
+    Ok(new_tls_connector(roots))
 }

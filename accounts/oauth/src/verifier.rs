@@ -83,9 +83,6 @@ pub enum TokenVerifierSetupError {
          ca-certificates or set oauth.ca_file"
     )]
     NoSystemCas(String),
-    /// Error of the TLS library.
-    #[error("cannot set up TLS for the token issuer: {0}")]
-    Tls(String),
 }
 
 impl TokenVerifier {

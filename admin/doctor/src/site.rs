@@ -155,8 +155,7 @@ impl SiteFacts {
         let dns = open_resolver(config.dns.resolver_settings(), config.dns.validation())
             .map_err(|error| error.to_string())?;
         let roots = mailrook_net::trusted_roots(config.outgoing.ca_file.as_deref())?;
-        let policies = HttpsPolicyFetcher::new(Arc::clone(&dns), Arc::clone(&roots))
-            .map_err(|error| error.to_string())?;
+        let policies = HttpsPolicyFetcher::new(Arc::clone(&dns), Arc::clone(&roots));
         let hostname = config.hostname.clone();
         let own = nodes.iter().map(String::as_str).chain([hostname.as_str()]);
         let own = own.filter_map(|name| DnsName::parse(name).ok());

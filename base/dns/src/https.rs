@@ -76,18 +76,15 @@ pub struct HttpsClient(Client);
 
 impl HttpsClient {
     /// Creates a client that trusts `roots` and connects only to addresses for which `is_address_allowed` is true.
-    ///
-    /// # Errors
-    /// Fails if rustls's provider lacks a default protocol version.
     pub fn new(
         resolver: Arc<dyn Resolve>,
         roots: Arc<RootCertStore>,
         is_address_allowed: fn(IpAddr) -> bool,
-    ) -> Result<HttpsClient, rustls::Error> {
+    ) -> HttpsClient {
         let resolver = FilteringResolver { resolver, is_address_allowed };
-        Ok(HttpsClient(new_http_client(Some(&new_tls_connector(roots)?), |client| {
+        HttpsClient(new_http_client(Some(&new_tls_connector(roots)), |client| {
             client.dns_resolver(resolver).connect_timeout(CONNECT_TIMEOUT)
-        })))
+        }))
     }
 
     /// Sends a request, to which `build` may add header fields and a body. The caller checks the

@@ -142,7 +142,7 @@ async fn exchange(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin)) -> R
 fn connector(ca: &[u8]) -> Result<TlsConnector, Failure> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca)?)?;
-    Ok(new_tls_connector(roots)?)
+    Ok(new_tls_connector(roots))
 }
 
 fn resident_kib() -> Result<usize, Failure> {

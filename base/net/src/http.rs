@@ -20,7 +20,7 @@ use crate::{
 
 /// Returns the builder of a client that keeps its connections. Without `tls`, it trusts no server.
 pub fn http_client_builder(tls: Option<&TlsConnector>) -> ClientBuilder {
-    let no_trust = || new_tls_connector(RootCertStore::empty()).expect("AWS-LC supports TLS");
+    let no_trust = || new_tls_connector(RootCertStore::empty());
     let tls = tls.cloned().unwrap_or_else(no_trust);
     Client::builder()
         .tls_backend_preconfigured(ClientConfig::clone(tls.config()))
@@ -126,16 +126,12 @@ impl fmt::Display for HttpError {
 impl Error for HttpError {}
 
 /// Creates a TLS connector that verifies servers against these CAs.
-///
-/// # Errors
-/// Fails if the rustls provider lacks a required feature.
-pub fn new_tls_connector(
-    roots: impl Into<Arc<RootCertStore>>,
-) -> Result<TlsConnector, rustls::Error> {
+pub fn new_tls_connector(roots: impl Into<Arc<RootCertStore>>) -> TlsConnector {
     let provider = tls_provider(&KX_GROUPS);
     let config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock))
-        .with_safe_default_protocol_versions()?
+        .with_safe_default_protocol_versions()
+        .expect("AWS-LC supports TLS 1.2 and 1.3")
         .with_root_certificates(roots)
         .with_no_client_auth();
-    Ok(TlsConnector::from(Arc::new(config)))
+    TlsConnector::from(Arc::new(config))
 }

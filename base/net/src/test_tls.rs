@@ -36,7 +36,7 @@ pub(crate) fn self_made_certificate(names: &[&str]) -> CertificatePem {
 pub(crate) fn connector(trusted: &CertificatePem) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(&trusted.chain).unwrap()).unwrap();
-    new_tls_connector(roots).unwrap()
+    new_tls_connector(roots)
 }
 
 /// Handshake as a client.

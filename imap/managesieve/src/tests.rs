@@ -427,7 +427,7 @@ async fn starttls_discards_pipelined_commands_and_allows_channel_binding() {
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
     let name = ServerName::try_from("mail.example.test").unwrap();
-    let connector = new_tls_connector(roots).unwrap();
+    let connector = new_tls_connector(roots);
     let mut client = Client(connector.connect(name, client.0).await.unwrap());
     let after = client.capabilities().await;
     assert!(after.contains("SCRAM-SHA-256-PLUS") && !after.contains("STARTTLS"), "{after}");

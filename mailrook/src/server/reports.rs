@@ -40,7 +40,6 @@ pub fn start(
         Some(Arc::new(DomainSigners::new(store, config.hostname.clone()))),
         roots,
     );
-    let reporter = reporter.map_err(|error| error.to_string())?;
     jobs.spawn("aggregate-reports", reporter, |reporter| reporter.run());
     if !wants_counts {
         return Ok(None);

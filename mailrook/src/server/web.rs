@@ -64,8 +64,7 @@ pub(super) fn guarded_client(
         return Ok(None);
     };
     let roots = mailrook_net::trusted_roots(config.outgoing.ca_file.as_deref())?;
-    let client = GuardedClient::new(Arc::clone(dns), roots);
-    client.map(Some).map_err(|error| error.to_string())
+    Ok(Some(GuardedClient::new(Arc::clone(dns), roots)))
 }
 
 /// Router for the outbound requests that the server makes on behalf of the webmail: remote images

@@ -56,9 +56,6 @@ enum PostponeReason {
 
 impl AggregateReportSender {
     /// Creates a report sender that trusts `roots` for HTTPS.
-    ///
-    /// # Errors
-    /// Fails if rustls's provider lacks a default protocol version.
     pub fn new(
         settings: ReportSettings,
         shared: Arc<dyn SharedTables>,
@@ -66,9 +63,9 @@ impl AggregateReportSender {
         dns: Arc<dyn Resolve>,
         sign: Option<Arc<dyn ReportSigner>>,
         roots: Arc<RootCertStore>,
-    ) -> Result<AggregateReportSender, rustls::Error> {
-        let post = HttpsReportPoster::new(Arc::clone(&dns), roots)?;
-        Ok(AggregateReportSender {
+    ) -> AggregateReportSender {
+        let post = HttpsReportPoster::new(Arc::clone(&dns), roots);
+        AggregateReportSender {
             settings,
             shared,
             queue,
@@ -77,7 +74,7 @@ impl AggregateReportSender {
             poster: Arc::new(post),
             sender_id: rand::random(),
             empty_buckets: Mutex::default(),
-        })
+        }
     }
 
     /// Replaces the HTTPS client, for tests.

@@ -29,12 +29,12 @@ pub(crate) struct AuthorityClient {
 
 impl AuthorityClient {
     /// Creates a client that trusts the CAs in `roots`.
-    pub(crate) fn new(roots: &Arc<RootCertStore>) -> Result<AuthorityClient, rustls::Error> {
-        Ok(AuthorityClient {
-            http: new_http_client(Some(&new_tls_connector(Arc::clone(roots))?), |client| client),
+    pub(crate) fn new(roots: &Arc<RootCertStore>) -> AuthorityClient {
+        AuthorityClient {
+            http: new_http_client(Some(&new_tls_connector(Arc::clone(roots))), |client| client),
             retry_after: Arc::default(),
             status: Arc::default(),
-        })
+        }
     }
 
     /// Delay that the CA requested in its last error response, if any.

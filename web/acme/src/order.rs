@@ -144,11 +144,7 @@ impl OrderRequest<'_> {
     /// Obtains a certificate. Resumes an existing order, even one that completed but whose result
     /// was not stored.
     pub(crate) async fn carry_out(&self) -> Result<IssuedRecord, OrderError> {
-        let http = AuthorityClient::new(self.roots);
-        let client = OrderClient {
-            request: self,
-            http: http.map_err(|error| OrderError::new(error.to_string()))?,
-        };
+        let client = OrderClient { request: self, http: AuthorityClient::new(self.roots) };
         let order_key = self.order_key();
         for _ in 1..PASSES_MAX {
             match client.obtain(&order_key).await {

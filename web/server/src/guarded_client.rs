@@ -50,31 +50,22 @@ pub enum OutboundError {
 
 impl GuardedClient {
     /// Creates a client that resolves names with `resolver` and trusts `roots`.
-    ///
-    /// # Errors
-    /// Fails if rustls's provider lacks a default protocol version.
-    pub fn new(
-        resolver: Arc<dyn Resolve>,
-        roots: Arc<RootCertStore>,
-    ) -> Result<GuardedClient, rustls::Error> {
+    pub fn new(resolver: Arc<dyn Resolve>, roots: Arc<RootCertStore>) -> GuardedClient {
         let is_web_port = |port| port == HTTP_PORT || port == HTTPS_PORT;
         GuardedClient::restricted_to(resolver, roots, is_internet_address, is_web_port)
     }
 
     /// Creates a client with custom address and port checks, for tests with a server on loopback.
-    ///
-    /// # Errors
-    /// Fails if rustls's provider lacks a default protocol version.
     pub fn restricted_to(
         resolver: Arc<dyn Resolve>,
         roots: Arc<RootCertStore>,
         is_address_allowed: fn(IpAddr) -> bool,
         is_port_allowed: fn(u16) -> bool,
-    ) -> Result<GuardedClient, rustls::Error> {
-        Ok(GuardedClient {
-            client: HttpsClient::new(resolver, roots, is_address_allowed)?,
+    ) -> GuardedClient {
+        GuardedClient {
+            client: HttpsClient::new(resolver, roots, is_address_allowed),
             is_port_allowed,
-        })
+        }
     }
 
     /// Parses a URL that [`GuardedClient::post`] would accept. The host is not looked up.

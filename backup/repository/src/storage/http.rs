@@ -43,7 +43,7 @@ impl BucketConnector {
             reason: reason.to_string(),
         };
         let roots = trusted_roots(ca_file).map_err(|error| refused(&error))?;
-        let tls = new_tls_connector(roots).map_err(|error| refused(&error))?;
+        let tls = new_tls_connector(roots);
         let client = http_client_builder(Some(&tls)).connect_timeout(CONNECT_TIMEOUT).build();
         Ok(BucketConnector(client.map_err(|error| refused(&error))?))
     }

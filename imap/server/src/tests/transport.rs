@@ -14,7 +14,7 @@ pub(crate) async fn tls(rig: &Rig, stream: Box<dyn Io>) -> TlsStream<Box<dyn Io>
     let mut roots = RootCertStore::empty();
     roots.add(rig.certificate.clone().into()).unwrap();
     let name = ServerName::try_from("imap.example.test").unwrap();
-    let tls = mailrook_net::new_tls_connector(roots).unwrap();
+    let tls = mailrook_net::new_tls_connector(roots);
     tls.connect(name, stream).await.unwrap()
 }
 

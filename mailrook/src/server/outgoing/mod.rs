@@ -231,7 +231,6 @@ fn remote(
     let policies = match outgoing.mta_sts {
         true => {
             let fetcher = HttpsPolicyFetcher::new(Arc::clone(&resolver), Arc::clone(&roots));
-            let fetcher = fetcher.map_err(|error| error.to_string())?;
             Some(
                 MtaStsPolicyCache::new(Arc::clone(&resolver), Arc::new(fetcher))
                     .with_store(Arc::new(MtaStsPolicyTable(Arc::new(client.clone())))),

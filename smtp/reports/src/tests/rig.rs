@@ -107,7 +107,7 @@ impl Rig {
         let poster = Arc::new(Posts(Arc::clone(&self.posted)));
         Front {
             collector: DmarcResultCollector::new(Arc::new(store.clone())),
-            reporter: reporter.unwrap().with_poster(poster),
+            reporter: reporter.with_poster(poster),
             store: store.clone(),
             writer: rand::random(),
         }

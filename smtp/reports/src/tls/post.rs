@@ -26,11 +26,8 @@ pub(crate) struct HttpsReportPoster(HttpsClient);
 
 impl HttpsReportPoster {
     /// Creates a client that trusts `roots`.
-    pub(crate) fn new(
-        resolver: Arc<dyn Resolve>,
-        roots: Arc<RootCertStore>,
-    ) -> Result<HttpsReportPoster, rustls::Error> {
-        HttpsClient::new(resolver, roots, is_internet_address).map(HttpsReportPoster)
+    pub(crate) fn new(resolver: Arc<dyn Resolve>, roots: Arc<RootCertStore>) -> HttpsReportPoster {
+        HttpsReportPoster(HttpsClient::new(resolver, roots, is_internet_address))
     }
 
     async fn send_post(&self, url: &str, file: Bytes) -> Result<(), String> {
@@ -70,7 +67,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let roots = Arc::new(RootCertStore::empty());
-        let poster = HttpsReportPoster::new(Arc::new(FakeResolver::new()), roots).unwrap();
+        let poster = HttpsReportPoster::new(Arc::new(FakeResolver::new()), roots);
         for host in ["127.0.0.1", "0x7f.1", "2130706433", "[::ffff:127.0.0.1]"] {
             let posted = poster.post(&format!("https://{host}:{port}/"), Bytes::new()).await;
             assert_eq!(posted, Err("the URL has no host name".to_owned()), "{host}");

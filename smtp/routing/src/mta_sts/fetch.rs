@@ -37,18 +37,12 @@ pub struct HttpsPolicyFetcher {
 
 impl HttpsPolicyFetcher {
     /// Creates a fetcher that trusts `roots`.
-    ///
-    /// # Errors
-    /// Fails if rustls's provider lacks a default protocol version.
-    pub fn new(
-        resolver: Arc<dyn Resolve>,
-        roots: Arc<RootCertStore>,
-    ) -> Result<HttpsPolicyFetcher, rustls::Error> {
-        Ok(HttpsPolicyFetcher {
+    pub fn new(resolver: Arc<dyn Resolve>, roots: Arc<RootCertStore>) -> HttpsPolicyFetcher {
+        HttpsPolicyFetcher {
             // All addresses are allowed: a site may host its own policies internally.
-            client: HttpsClient::new(resolver, roots, |_| true)?,
+            client: HttpsClient::new(resolver, roots, |_| true),
             port: HTTPS_PORT,
-        })
+        }
     }
 
     /// Overrides the HTTPS port, for tests.

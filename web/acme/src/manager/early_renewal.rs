@@ -161,10 +161,8 @@ impl CertificateManager {
         let Some(identifier) = leaf.and_then(|leaf| renewal_info::identifier(leaf)) else {
             return Ok(Ok(None));
         };
-        let fetched = match AuthorityClient::new(&settings.roots) {
-            Ok(http) => renewal_info::fetch(&http, &settings.acme.directory, &identifier).await,
-            Err(error) => Err(error.to_string()),
-        };
+        let http = AuthorityClient::new(&settings.roots);
+        let fetched = renewal_info::fetch(&http, &settings.acme.directory, &identifier).await;
         let (window, retry_after) = match fetched {
             Ok(Some(info)) => info,
             Ok(None) => return Ok(Ok(None)),

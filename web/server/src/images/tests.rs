@@ -86,7 +86,7 @@ fn fetcher() -> ImageFetcher {
     let is_outside = |address: IpAddr| address == OUTSIDE;
     let roots = Arc::new(RootCertStore::empty());
     let client = GuardedClient::restricted_to(resolver(), roots, is_outside, |_| true);
-    ImageFetcher::new(client.unwrap())
+    ImageFetcher::new(client)
 }
 
 async fn ask(proxy: &Router, url: &str, has_user: bool) -> Response {
@@ -171,7 +171,7 @@ async fn neither_a_name_nor_a_redirect_leads_inside() {
 async fn a_server_asks_at_the_ports_of_the_web_alone() {
     let (site, resolver) = (SenderSite::start().await, resolver());
     let roots = Arc::new(RootCertStore::empty());
-    let client = GuardedClient::new(Arc::clone(&resolver) as _, roots).unwrap();
+    let client = GuardedClient::new(Arc::clone(&resolver) as _, roots);
     let fetcher = ImageFetcher::new(client);
     for url in [
         &*site.url("/logo.png"),

@@ -77,7 +77,7 @@ impl Rig {
             });
         let logins = crate::auth::tests::logins().await;
         Rig {
-            router: unsubscribe_router(logins, mailstore, resolver, client.unwrap()),
+            router: unsubscribe_router(logins, mailstore, resolver, client),
             store,
             dns,
             signer: keys.signer().unwrap().unwrap(),

@@ -59,7 +59,7 @@ async fn fetch(name: &str, is_trusted: bool, answer: String) -> Result<Bytes, Ht
     };
     let dns = FakeResolver::new();
     dns.add("mta-sts.example.test", RecordData::A([127, 0, 0, 1].into()));
-    let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(roots)).unwrap().with_port(port);
+    let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(roots)).with_port(port);
     let domain = DnsName::parse("example.test").unwrap();
     let (fetched, ()) = tokio::join!(fetcher.fetch(&domain), server);
     fetched
@@ -118,9 +118,8 @@ async fn a_dead_address_leaves_time_for_the_next() {
     let dns = FakeResolver::new();
     dns.add(NAME, RecordData::A([127, 0, 0, 2].into()))
         .add(NAME, RecordData::A([127, 0, 0, 1].into()));
-    let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(RootCertStore::empty()))
-        .unwrap()
-        .with_port(port);
+    let fetcher =
+        HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(RootCertStore::empty())).with_port(port);
     let domain = DnsName::parse("example.test").unwrap();
     tokio::select! {
         fetched = fetcher.fetch(&domain) => panic!("{fetched:?}"),
@@ -132,7 +131,7 @@ async fn a_dead_address_leaves_time_for_the_next() {
 async fn where_there_is_no_server() {
     let dns = FakeResolver::new();
     dns.fail(NAME, QueryType::A, LookupError::Timeout);
-    let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(RootCertStore::empty())).unwrap();
+    let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(RootCertStore::empty()));
     let domain = DnsName::parse("example.test").unwrap();
     let fetched = fetcher.fetch(&domain).await;
     assert!(matches!(fetched, Err(HttpsError::Lookup(_))), "{fetched:?}");

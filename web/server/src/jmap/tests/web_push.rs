@@ -58,7 +58,7 @@ impl Rig {
         let mut rig = Rig {
             site: Site::new().await,
             service: Arc::new(PushService {
-                guards: GuardedClient::new(Arc::new(FakeResolver::new()), roots).unwrap(),
+                guards: GuardedClient::new(Arc::new(FakeResolver::new()), roots),
                 requests: Mutex::default(),
                 statuses: Mutex::default(),
             }),
