@@ -2,7 +2,7 @@
 
 use crate::{
     AccountSyncOptions, AccountSyncReply, AccountSyncReport, AccountSyncRun, AccountSyncSelection,
-    AccountSyncStatus, AccountSyncStep, Secret, Target, audit::some, operation::operations,
+    AccountSyncStatus, AccountSyncStep, Secret, audit::some, operation::operations,
 };
 
 operations! {
@@ -19,7 +19,6 @@ operations! {
                     AccountSyncProgress::Pending { id, done, planned },
                 Run(run) => AccountSyncProgress::Finished(Box::new(run));
             permission: Site;
-            targets: [Target::Site];
             audit: !options.dry_run;
             subject: {
                 let mut parts = vec!["from LDAP".to_owned()];
@@ -40,9 +39,6 @@ operations! {
                     AccountSyncProgress::Pending { id, done, planned },
                 Run(run) => AccountSyncProgress::Finished(Box::new(run));
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Shows the result of the last sync.
@@ -51,9 +47,6 @@ operations! {
             call: status -> AccountSyncStatus;
             reply: Status(status) => status;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Traces the lookup of a login name in LDAP and the account directory, and binds if a password
@@ -67,7 +60,6 @@ operations! {
             call: explain -> Vec<AccountSyncStep>;
             reply: Explanation(explanation) => explanation;
             permission: Site;
-            targets: [Target::Site];
             audit: password.is_some();
             subject: Some(format!("{login:?}"));
             deadline: None;
@@ -83,7 +75,6 @@ operations! {
             call: unlink -> AccountSyncReport;
             reply: Unlinked(unlinked) => unlinked;
             permission: Site;
-            targets: [Target::Site];
             audit: !dry_run;
             subject: Some(describe_selection(select));
             log_name: "account-unlink";

@@ -3,7 +3,7 @@
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::{RoleGrant, Secret, Target, operation::operations};
+use crate::{RoleGrant, Secret, operation::operations};
 
 /// Prefix of every API token, which lets secret scanners recognize it.
 pub const ADMIN_TOKEN_PREFIX: &str = "mailrook_admin_";
@@ -19,9 +19,6 @@ operations! {
             call: list -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
             log_name: "admin-list";
         }
 
@@ -31,8 +28,6 @@ operations! {
             call: set -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{address}: {grant}"));
             log_name: "admin-set";
         }
@@ -43,8 +38,6 @@ operations! {
             call: remove -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(address.to_string());
             log_name: "admin-remove";
         }
@@ -56,8 +49,6 @@ operations! {
             call: second_factor -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(address.to_string());
             log_name: "admin-second-factor";
         }
@@ -69,7 +60,6 @@ operations! {
             call: postmaster -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
             audit: domain.is_some();
             subject: domain.as_ref().map(Domain::to_string);
             log_name: "admin-postmaster";
@@ -88,8 +78,6 @@ operations! {
             call: token_add -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: loggable(name).map(|name| format!("{name:?}: {grant}"));
             log_name: "admin-token-add";
         }
@@ -100,9 +88,6 @@ operations! {
             call: token_list -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
             log_name: "admin-token-list";
         }
 
@@ -112,8 +97,6 @@ operations! {
             call: token_remove -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: loggable(name).map(|name| format!("{name:?}"));
             log_name: "admin-token-remove";
         }

@@ -46,8 +46,6 @@ operations! {
             call: domain_add -> Option<String>;
             reply: Done { .. } => None, Noted { note, .. } => Some(note);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(domain.to_string());
         }
 
@@ -65,8 +63,6 @@ operations! {
             reply: Domains { domains } => domains;
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
             next_page: Domains { domains } => *after = Some(domains.last()?.domain.clone());
         }
 
@@ -76,8 +72,6 @@ operations! {
             call: domain_remove -> Option<String>;
             reply: Done { .. } => None, Noted { note, .. } => Some(note);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(domain.to_string());
             deadline: Some(crate::lifecycle::SEARCH_DEADLINE);
         }
@@ -89,8 +83,6 @@ operations! {
             reply: Delimiters { recipient_delimiters } => recipient_delimiters;
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
         }
 
         /// Sets the characters that start a subaddress, in all domains.
@@ -102,8 +94,6 @@ operations! {
             call: delimiter_set -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{delimiters:?}"));
         }
 
@@ -117,7 +107,6 @@ operations! {
             reply: Done { .. } => ();
             permission: Manage;
             targets: Target::Domain(domain).and(target.iter().map(Target::Destination));
-            audit: true;
             subject: {
                 let target = target
                     .as_ref()
@@ -138,8 +127,6 @@ operations! {
             call: domain_backend -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{domain}: {:?}", backend.as_deref().unwrap_or("-")));
         }
 
@@ -152,8 +139,6 @@ operations! {
             call: backend_add -> Box<BackendInfo>;
             reply: Backend { backend } => backend;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{name:?}"));
         }
 
@@ -166,8 +151,6 @@ operations! {
             call: backend_set -> Box<BackendInfo>;
             reply: Backend { backend } => backend;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{name:?}"));
         }
 
@@ -177,9 +160,6 @@ operations! {
             call: backend_list -> Vec<BackendInfo>;
             reply: Backends { backends } => backends;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Shows an external back end.
@@ -188,8 +168,6 @@ operations! {
             call: backend_show -> Box<BackendInfo>;
             reply: Backend { backend } => backend;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
             subject: Some(format!("{name:?}"));
         }
 
@@ -204,7 +182,6 @@ operations! {
             call: backend_check -> Vec<BackendProbe>;
             reply: BackendProbes { backend_probes } => backend_probes;
             permission: Site;
-            targets: [Target::Site];
             audit: user.is_some();
             subject: Some(format!("{name:?}"));
         }
@@ -215,8 +192,6 @@ operations! {
             call: backend_remove -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{name:?}"));
         }
 
@@ -238,8 +213,6 @@ operations! {
             reply: Account { account, .. } => AccountHomeChange::Changed(Box::new(account)),
                 Noted { note, .. } => AccountHomeChange::Noted(note);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!(
                 "{address}: {:?}",
                 backend.as_deref().unwrap_or("-")
@@ -253,7 +226,6 @@ operations! {
             reply: Records { records } => records;
             permission: Lookup;
             targets: [Target::Domain(domain)];
-            audit: false;
             subject: Some(domain.to_string());
         }
 
@@ -264,7 +236,6 @@ operations! {
             reply: DnsCheck { dns_check } => dns_check;
             permission: Lookup;
             targets: [Target::Domain(domain)];
-            audit: false;
             subject: Some(domain.to_string());
         }
 
@@ -281,7 +252,6 @@ operations! {
             reply: DkimKeys { dkim_keys } => dkim_keys;
             permission: Manage;
             targets: [Target::Domain(domain)];
-            audit: true;
             subject: Some(domain.to_string());
         }
 
@@ -301,7 +271,6 @@ operations! {
             reply: DkimKeys { dkim_keys } => dkim_keys;
             permission: Manage;
             targets: [Target::Domain(domain)];
-            audit: true;
             subject: Some(format!("{selector} of {domain}"));
         }
 
@@ -312,7 +281,6 @@ operations! {
             reply: DkimKeys { dkim_keys } => dkim_keys;
             permission: Lookup;
             targets: [Target::Domain(domain)];
-            audit: false;
             subject: Some(domain.to_string());
         }
 
@@ -329,7 +297,6 @@ operations! {
             reply: Done { .. } => ();
             permission: Manage;
             targets: [Target::Domain(domain)];
-            audit: true;
             subject: Some(format!("{selector} of {domain}"));
         }
 
@@ -340,7 +307,6 @@ operations! {
             reply: Done { .. } => ();
             permission: Manage;
             targets: [Target::Domain(domain)];
-            audit: true;
             subject: Some(format!("{selector} of {domain}"));
         }
 
@@ -351,7 +317,6 @@ operations! {
             reply: Done { .. } => ();
             permission: Manage;
             targets: [Target::Domain(domain)];
-            audit: true;
             subject: Some(format!("{selector} of {domain}"));
         }
 
@@ -372,7 +337,6 @@ operations! {
                 Target::Subject(address),
                 Target::Quota(address, [*quota_bytes, *quota_messages]),
             ];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -415,8 +379,6 @@ operations! {
             reply: AccountFile { file_rows, .. } => file_rows;
             permission: Manage;
             targets: [];
-            audit: false;
-            subject: None;
         }
 
         /// Copies the directory into a draft for a dry run. The draft is in this node's memory,
@@ -427,8 +389,6 @@ operations! {
             reply: Draft { draft } => draft;
             permission: Manage;
             targets: [];
-            audit: false;
-            subject: None;
         }
 
         /// Executes a request on a draft, and changes nothing else. Takes the requests of an account
@@ -445,7 +405,6 @@ operations! {
             // The server checks the targets of the inner request.
             targets: [];
             audit: false;
-            subject: None;
         }
 
         /// Checks declarations against the site, and lists the requests that would make it match
@@ -458,9 +417,6 @@ operations! {
             call: apply_plan -> ApplyPlan;
             reply: ApplyPlan { apply_plan } => apply_plan;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Marks domains as unfinished for five days, or removes their marks. Unknown recipients in
@@ -475,8 +431,6 @@ operations! {
             call: apply_mark -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: {
                 let state = if *unfinished { "unfinished" } else { "finished" };
                 Some(format!("{} ({state})", some(domains)))
@@ -502,8 +456,6 @@ operations! {
             reply: Accounts { accounts } => accounts;
             permission: Lookup;
             targets: domain.iter().map(Target::Domain);
-            audit: false;
-            subject: None;
             next_page: Accounts { accounts } => *after = Some(accounts.last()?.user.clone());
         }
 
@@ -527,8 +479,6 @@ operations! {
             reply: AccountsFound { found_accounts, next } => (found_accounts, next);
             permission: Lookup;
             targets: domain.iter().map(Target::Domain);
-            audit: false;
-            subject: None;
             next_page: AccountsFound { next, .. } => *after = Some(next?);
         }
 
@@ -540,7 +490,6 @@ operations! {
             reply: Account { account, usage, sieve } => (account, usage, sieve);
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
         }
 
@@ -551,7 +500,6 @@ operations! {
             reply: Account { account, .. } => account;
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -567,7 +515,6 @@ operations! {
             reply: Account { account, .. } => account;
             permission: Manage;
             targets: Target::Subject(address).and(alias_to.iter().map(Target::Destination));
-            audit: true;
             subject: Some(match alias_to.is_empty() {
                 true => address.to_string(),
                 false => format!("{address}: {}", some(alias_to)),
@@ -584,7 +531,6 @@ operations! {
                 true => Target::Subject(address),
                 false => Target::Stopped(address),
             }];
-            audit: true;
             subject: Some(address.to_string());
             log_name: if *enabled { "account-enable" } else { "account-disable" };
         }
@@ -596,7 +542,6 @@ operations! {
             reply: Lockout { lockout } => lockout;
             permission: Support;
             targets: [Target::Stopped(address)];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -617,7 +562,6 @@ operations! {
                 Target::Subject(address),
                 Target::Quota(address, [quota_bytes.flatten(), quota_messages.flatten()]),
             ];
-            audit: true;
             subject: Some(address.to_string());
             audit_subject: Some(describe_quota(address, *quota_bytes, *quota_messages));
         }
@@ -634,7 +578,6 @@ operations! {
             reply: Account { account, .. } => account;
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(format!("{name:?} of {address}"));
         }
 
@@ -649,7 +592,6 @@ operations! {
             reply: Account { account, .. } => account;
             permission: Support;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(format!("{name:?} of {address}"));
         }
 
@@ -660,7 +602,6 @@ operations! {
             reply: Passwords { passwords } => passwords;
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
         }
 
@@ -671,7 +612,6 @@ operations! {
             reply: Account { account, .. } => account;
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(format!("{name:?} of {address}"));
         }
 
@@ -688,7 +628,6 @@ operations! {
             reply: AppPassword { app_password } => app_password;
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(format!("{name:?} of {address}"));
         }
 
@@ -699,7 +638,6 @@ operations! {
             reply: AppPasswords { app_passwords } => app_passwords;
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
         }
 
@@ -710,7 +648,6 @@ operations! {
             reply: Ended(ended) => ended;
             permission: Support;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(format!("{name:?} of {address}"));
         }
 
@@ -721,7 +658,6 @@ operations! {
             reply: Done { .. } => ();
             permission: Support;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -732,7 +668,6 @@ operations! {
             reply: SsoBinding { sso_binding } => *sso_binding;
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
         }
 
@@ -750,7 +685,6 @@ operations! {
             reply: SsoBinding { sso_binding } => *sso_binding;
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(match subjects.is_empty() {
                 true => address.to_string(),
                 false => format!("{address}: {}", some(subjects)),
@@ -763,9 +697,6 @@ operations! {
             call: sso_rebind_all -> usize;
             reply: SsoUnbound { unbound_accounts } => unbound_accounts;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
             deadline: None;
         }
 
@@ -779,7 +710,6 @@ operations! {
             reply: Done { .. } => None, Noted { note, .. } => Some(note);
             permission: Manage;
             targets: Target::Subject(address).and(targets.iter().map(Target::Destination));
-            audit: true;
             subject: Some(match targets.is_empty() {
                 true => address.to_string(),
                 false => format!("{address}: {}", some(targets)),
@@ -805,8 +735,6 @@ operations! {
             reply: Aliases { aliases } => aliases;
             permission: Lookup;
             targets: domain.iter().map(Target::Domain);
-            audit: false;
-            subject: None;
             next_page: Aliases { aliases } => *after = Some(aliases.last()?.alias.clone());
         }
 
@@ -820,7 +748,6 @@ operations! {
             reply: Done { .. } => ();
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(match targets.is_empty() {
                 true => address.to_string(),
                 false => format!("{address}: {}", some(targets)),
@@ -834,7 +761,6 @@ operations! {
             reply: Mailboxes { user, mailboxes } => (user, mailboxes);
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
         }
 
@@ -854,7 +780,6 @@ operations! {
             reply: DeletedMail { deleted_mail } => *deleted_mail;
             permission: Support;
             targets: [Target::Subject(&selection.address)];
-            audit: true;
             subject: Some(selection.describe(*dry_run));
             series: true;
         }
@@ -865,8 +790,6 @@ operations! {
             call: mailbox_where -> AccountLocation;
             reply: Where(location) => location;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
             subject: Some(address.to_string());
         }
 
@@ -887,7 +810,6 @@ operations! {
                 ShareGrantee::User(user) => vec![Target::Subject(owner), Target::Grantee(user)],
                 ShareGrantee::Anyone => vec![Target::Subject(owner)],
             };
-            audit: true;
             subject: Some(format!("{owner}/{mailbox} with {with}: {rights}"));
             log_name: if rights.is_empty() { "mailbox-unshare" } else { "mailbox-share" };
         }
@@ -903,7 +825,6 @@ operations! {
             reply: Shares { shares } => shares;
             permission: Lookup;
             targets: [Target::Subject(owner)];
-            audit: false;
             subject: Some(owner.to_string());
         }
 
@@ -920,7 +841,6 @@ operations! {
             reply: Done { .. } => ();
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: {
                 let special_use = special_use.as_deref().unwrap_or("none");
                 Some(format!("{address}/{mailbox}: {special_use}"))
@@ -940,7 +860,6 @@ operations! {
             call: mailbox_move -> Vec<AccountMoveRequest>;
             reply: MovesAsked { asked } => asked;
             permission: Site;
-            targets: [Target::Site];
             audit: !dry_run;
             subject: Some(format!("{} to {}", some(users), String::from(to.clone())));
         }
@@ -958,9 +877,6 @@ operations! {
             reply: Moves { moves, paused, rate_bytes_per_second } =>
                 (moves, paused, rate_bytes_per_second);
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
             next_page: Moves { moves, .. } => *after = Some(moves.last()?.id);
         }
 
@@ -971,8 +887,6 @@ operations! {
             reply: Moves { moves, paused, rate_bytes_per_second } =>
                 (moves, paused, rate_bytes_per_second);
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
             subject: (!ids.is_empty()).then(|| some(ids));
         }
 
@@ -986,8 +900,6 @@ operations! {
             call: move_pause -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: (!ids.is_empty()).then(|| some(ids));
             log_name: if *paused { "move-pause" } else { "move-resume" };
         }
@@ -998,8 +910,6 @@ operations! {
             call: move_cancel -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: (!ids.is_empty()).then(|| some(ids));
         }
 
@@ -1013,9 +923,6 @@ operations! {
             call: move_pins -> (Vec<Address>, Option<Address>);
             reply: Pins { pinned, next } => (pinned, next);
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
             next_page: Pins { next, .. } => *after = Some(next?);
         }
 
@@ -1025,8 +932,6 @@ operations! {
             call: move_unpin -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -1036,9 +941,6 @@ operations! {
             call: move_rate -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
             audit_subject: Some(describe_rate(*bytes_per_second));
         }
 
@@ -1051,9 +953,7 @@ operations! {
             call: rebalance -> (Vec<ShardLoad>, Vec<AccountMoveRequest>, Vec<UnreachedNode>);
             reply: Balance { shards, moves, unreached } => (shards, moves, unreached);
             permission: Site;
-            targets: [Target::Site];
             audit: !plan;
-            subject: None;
             deadline: None;
         }
 
@@ -1064,9 +964,7 @@ operations! {
             call: migration_check -> Vec<MigrationCheck>;
             reply: MigrationChecks { migration_checks } => migration_checks;
             permission: Site;
-            targets: [Target::Site];
             audit: true;
-            subject: None;
             series: true;
         }
 
@@ -1084,7 +982,6 @@ operations! {
             call: migration_start -> Vec<MigrationOutcome>;
             reply: MigrationOutcomes { outcomes } => outcomes;
             permission: Site;
-            targets: [Target::Site];
             audit: !dry_run;
             subject: {
                 let users: Vec<_> = accounts.iter().map(|account| &account.user).collect();
@@ -1105,7 +1002,6 @@ operations! {
             call: migration_change -> Vec<MigrationOutcome>;
             reply: MigrationOutcomes { outcomes } => outcomes;
             permission: Site;
-            targets: [Target::Site];
             audit: !dry_run;
             subject: Some(format!("{action:?}: {}", some(users)));
         }
@@ -1128,9 +1024,6 @@ operations! {
             reply: Migrations { migrations, rate_bytes_per_second, next } =>
                 (migrations, rate_bytes_per_second, next);
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
             next_page: Migrations { next, .. } => *after = Some(next?);
         }
 
@@ -1140,9 +1033,6 @@ operations! {
             call: migration_rate -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
             audit_subject: Some(describe_rate(*bytes_per_second));
         }
 
@@ -1155,9 +1045,6 @@ operations! {
             call: node_token -> (Secret, String);
             reply: Token { token, expires } => (token, expires);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Lists the nodes.
@@ -1166,9 +1053,6 @@ operations! {
             call: node_list -> Vec<ClusterNodeStatus>;
             reply: Nodes { nodes } => nodes;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Drains a node of its clients and replicas, or undrains it.
@@ -1186,8 +1070,6 @@ operations! {
             call: node_drain -> Option<String>;
             reply: Done { .. } => None, Noted { note, .. } => Some(note);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(name.clone());
             log_name: if *draining { "node-drain" } else { "node-undrain" };
         }
@@ -1198,8 +1080,6 @@ operations! {
             call: node_remove -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(name.clone());
         }
 
@@ -1216,8 +1096,6 @@ operations! {
             call: node_replace -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{name}{}", if *keep_secret { ", keep-secret" } else { "" }));
         }
 
@@ -1227,9 +1105,6 @@ operations! {
             call: cluster_rotate_ca -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Resets the timestamps of the Raft logs to the current time, after a clock ran ahead.
@@ -1238,9 +1113,6 @@ operations! {
             call: cluster_rewind_time -> String;
             reply: Noted { note, .. } => note;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Raises the feature level.
@@ -1249,9 +1121,6 @@ operations! {
             call: cluster_upgrade -> u32;
             reply: Level { feature_level } => feature_level;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Changes cluster-wide settings.
@@ -1285,8 +1154,6 @@ operations! {
             call: cluster_set -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(
                 [
                     copies.map(|copies| format!("replicas {copies}")),
@@ -1313,9 +1180,6 @@ operations! {
             call: cluster_verify -> (bool, Vec<ShardVerification>);
             reply: Verified { equal, shards } => (equal, shards);
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
             deadline: None;
         }
 
@@ -1325,9 +1189,6 @@ operations! {
             call: cluster_scrub -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Trains the global spam classifier, and optionally a user's classifier, on messages.
@@ -1342,8 +1203,6 @@ operations! {
             call: bayes_learn -> (usize, usize, Option<u32>);
             reply: BayesLearnt { learnt, read, next } => (learnt, read, next);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: user.as_ref().map(ToString::to_string);
             series: true;
         }
@@ -1361,8 +1220,6 @@ operations! {
             call: bayes_learn_mailbox -> (usize, usize, Option<u32>);
             reply: BayesLearnt { learnt, read, next } => (learnt, read, next);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{user}/{mailbox}"));
             series: true;
             next_page: BayesLearnt { next, .. } => *after = Some(next?);
@@ -1376,8 +1233,6 @@ operations! {
             call: bayes_seed -> usize;
             reply: BayesLearnt { learnt, .. } => learnt;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(user.to_string());
         }
 
@@ -1390,8 +1245,6 @@ operations! {
             call: bayes_stats -> BayesStatistics;
             reply: BayesKnown(known) => known;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
             subject: user.as_ref().map(ToString::to_string);
         }
 
@@ -1405,8 +1258,6 @@ operations! {
             call: bayes_score -> BayesClassification;
             reply: BayesOpinion(opinion) => opinion;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
             subject: user.as_ref().map(ToString::to_string);
         }
 
@@ -1419,8 +1270,6 @@ operations! {
             call: bayes_forget -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: user.as_ref().map(ToString::to_string);
         }
 
@@ -1443,8 +1292,6 @@ operations! {
             reply: Sessions(sessions) => sessions;
             permission: Lookup;
             targets: (domain.iter().map(Target::Domain)).chain(user.iter().map(Target::User));
-            audit: false;
-            subject: None;
             next_page: Sessions(page) => *after = Some(page.next?);
         }
 
@@ -1455,7 +1302,6 @@ operations! {
             reply: Session(session) => session;
             permission: Lookup;
             targets: [Target::Session(id)];
-            audit: false;
             subject: Some(id.clone());
         }
 
@@ -1474,7 +1320,6 @@ operations! {
             reply: Ended(ended) => ended;
             permission: Support;
             targets: (user.iter().map(Target::User)).chain(id.as_deref().map(Target::Session));
-            audit: true;
             subject: id.clone().or_else(|| user.as_ref().map(ToString::to_string));
         }
 
@@ -1495,8 +1340,6 @@ operations! {
             reply: QueuePage(page) => page;
             permission: Lookup;
             targets: filter.user.iter().map(Target::Subject);
-            audit: false;
-            subject: None;
             next_page: QueuePage(page) => *after = Some(page.next?);
         }
 
@@ -1507,7 +1350,6 @@ operations! {
             reply: QueuedMessage { queued_message } => queued_message;
             permission: Lookup;
             targets: [];
-            audit: false;
             subject: Some(id.to_string());
         }
 
@@ -1518,7 +1360,6 @@ operations! {
             reply: QueueFound { found_messages } => found_messages;
             permission: Lookup;
             targets: [];
-            audit: false;
             subject: Some(log_id.clone());
         }
 
@@ -1530,8 +1371,6 @@ operations! {
             reply: QueuedSubjects { queued_subjects } => queued_subjects;
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
         }
 
         /// Returns the start of a queued message as plain text. The domain role may preview only
@@ -1580,7 +1419,6 @@ operations! {
                 QueueChanges { changed_jobs, reported_jobs, under_way_jobs, denied_jobs, unreached };
             permission: Support;
             targets: [];
-            audit: true;
             subject: Some(match to {
                 Some(to) => format!("{change:?}: {} to {to}", some(jobs)),
                 None => format!("{change:?}: {}", some(jobs)),
@@ -1607,8 +1445,6 @@ operations! {
             reply: QueueOverview(overview) => overview;
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
         }
 
         /// Runs the `doctor` checks for a domain, or for this machine if no domain is given.
@@ -1623,8 +1459,6 @@ operations! {
             call: doctor -> Vec<Finding>;
             reply: Findings { findings } => findings;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
             subject: domain.as_ref().map(ToString::to_string);
             // The checks make many DNS queries, each of which has its own timeout.
             deadline: Some(Duration::from_secs(300));
@@ -1642,8 +1476,6 @@ operations! {
             call: backup_create -> BackupRun;
             reply: BackupRun { backup_run } => backup_run;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: destination
                 .as_ref()
                 .map(|destination| destination.to.clone());
@@ -1655,8 +1487,6 @@ operations! {
             call: backup_run -> BackupRun;
             reply: BackupRun { backup_run } => backup_run;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
             subject: Some(id.clone());
         }
 
@@ -1671,7 +1501,6 @@ operations! {
             call: backup_prune -> BackupPruned;
             reply: BackupPruned { backup_pruned } => backup_pruned;
             permission: Site;
-            targets: [Target::Site];
             audit: !dry_run;
             subject: destination
                 .as_ref()
@@ -1687,9 +1516,6 @@ operations! {
             call: backup_start_afresh -> Option<String>;
             reply: StartedAfresh { repository, .. } => repository;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Shows the state of the cold tier.
@@ -1698,9 +1524,6 @@ operations! {
             call: cold_status -> Box<ColdStatus>;
             reply: ColdStatus { cold_status } => cold_status;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Starts to bring all attachments back from the cold tier, or lets them move again.
@@ -1712,8 +1535,6 @@ operations! {
             call: cold_recall -> Box<ColdStatus>;
             reply: ColdStatus { cold_status } => cold_status;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: cancel.then(|| "cancel".to_owned());
         }
 
@@ -1723,7 +1544,6 @@ operations! {
             call: restore -> RestoreReply;
             reply: Restored { restored } => restored;
             permission: Site;
-            targets: [Target::Site];
             audit: step.is_change();
             subject: Some(user.to_string());
             series: true;
@@ -1736,9 +1556,6 @@ operations! {
             call: status -> Box<ServerStatus>;
             reply: Status(status) => status;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Reports whether the server can accept clients, from local state only. Health checks send
@@ -1748,9 +1565,6 @@ operations! {
             call: health -> ServerHealth;
             reply: Health { health } => health;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Summarizes whether mail is being delivered and is protected against loss, from a cached status. Suited to
@@ -1760,9 +1574,6 @@ operations! {
             call: overview -> Box<Overview>;
             reply: Overview { overview } => overview;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Returns the traffic, latency, spam, queue size and free disk space of the cluster over time.
@@ -1774,9 +1585,6 @@ operations! {
             call: metric_history -> MetricHistory;
             reply: MetricHistory { metric_history } => metric_history;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Renews the ACME certificate with this name now, or all certificates of the node.
@@ -1790,8 +1598,6 @@ operations! {
             call: certificate_renew -> String;
             reply: Noted { note, .. } => note;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: name.as_ref().map(ToString::to_string);
         }
 
@@ -1801,9 +1607,6 @@ operations! {
             call: reload -> ReloadResult;
             reply: Reloaded(reloaded) => reloaded;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Erases deleted mail from the files of all nodes, and waits for completion.
@@ -1816,9 +1619,6 @@ operations! {
             call: erase_deleted -> ErasureReport;
             reply: Erasure { erasure } => erasure;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
             deadline: None;
         }
 
@@ -1828,9 +1628,6 @@ operations! {
             call: clear_errors -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Stops the server gracefully.
@@ -1839,9 +1636,6 @@ operations! {
             call: stop -> ();
             reply: Done { .. } => ();
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
-            subject: None;
         }
 
         /// Shows an account's script list, vacation and forwarding.
@@ -1851,7 +1645,6 @@ operations! {
             reply: Sieve { sieve, changed } => (sieve, changed);
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
         }
 
@@ -1862,7 +1655,6 @@ operations! {
             reply: SieveScripts { scripts } => scripts;
             permission: Lookup;
             targets: [owner.target()];
-            audit: false;
             subject: Some(owner.to_string());
         }
 
@@ -1893,7 +1685,6 @@ operations! {
                 ScriptOwner::Account(address) => vec![Target::Subject(address)],
                 ScriptOwner::Domain(_) | ScriptOwner::Site => vec![Target::SharedScript],
             };
-            audit: true;
             subject: Some(format!("{name:?} of {owner}"));
         }
 
@@ -1907,7 +1698,6 @@ operations! {
             reply: Sieve { sieve, changed } => (sieve, changed);
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(match name {
                 Some(name) => format!("{name:?} of {address}"),
                 None => address.to_string(),
@@ -1925,7 +1715,6 @@ operations! {
                 ScriptOwner::Account(address) => vec![Target::Subject(address)],
                 ScriptOwner::Domain(_) | ScriptOwner::Site => vec![Target::SharedScript],
             };
-            audit: true;
             subject: Some(format!("{name:?} of {owner}"));
         }
 
@@ -1942,7 +1731,6 @@ operations! {
             reply: Sieve { sieve, changed } => (sieve, changed);
             permission: Support;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -1953,7 +1741,6 @@ operations! {
             reply: Sieve { sieve, changed } => (sieve, changed);
             permission: Support;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -1972,7 +1759,6 @@ operations! {
             reply: Sieve { sieve, changed } => (sieve, changed);
             permission: Manage;
             targets: Target::Subject(address).and(targets.iter().map(Target::Destination));
-            audit: true;
             subject: Some(match targets.is_empty() {
                 true => address.to_string(),
                 false => format!("{address}: {}", some(targets)),

@@ -19,7 +19,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Manage;
             targets: [Target::Subject(address), Target::Grantee(grantee)];
-            audit: true;
             subject: Some(format!("{grantee} as {address}"));
             log_name: "send-as-add";
         }
@@ -31,7 +30,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Manage;
             targets: [Target::Subject(address), Target::Grantee(grantee)];
-            audit: true;
             subject: Some(format!("{grantee} as {address}"));
             log_name: "send-as-remove";
         }
@@ -44,7 +42,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Lookup;
             targets: address.iter().map(Target::Subject);
-            audit: false;
             subject: address.as_ref().map(Address::to_string);
             log_name: "send-as-list";
         }
@@ -61,7 +58,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Manage;
             targets: [Target::Subject(owner), Target::Grantee(grantee)];
-            audit: true;
             subject: {
                 let access = if *read_only { "read" } else { "full" };
                 Some(format!("{owner} with {grantee}: {access}"))
@@ -76,7 +72,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Manage;
             targets: [Target::Subject(owner), Target::Grantee(grantee)];
-            audit: true;
             subject: Some(format!("{owner} with {grantee}"));
             log_name: "account-unshare";
         }
@@ -89,7 +84,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Lookup;
             targets: address.iter().map(Target::Subject);
-            audit: false;
             subject: address.as_ref().map(Address::to_string);
             log_name: "account-shares";
         }
@@ -105,7 +99,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Manage;
             targets: Target::Subject(address).and(members.iter().map(Target::Grantee));
-            audit: true;
             subject: {
                 let members: Vec<String> = members.iter().map(Address::to_string).collect();
                 Some(format!("{address}: {}", members.join(", ")))
@@ -123,7 +116,6 @@ operations! {
             reply: Delegation { delegation_reply } => *delegation_reply;
             permission: Manage;
             targets: Target::Subject(address).and(members.iter().map(Target::Grantee));
-            audit: true;
             subject: {
                 let members: Vec<String> = members.iter().map(Address::to_string).collect();
                 Some(format!("{address}: {}", members.join(", ")))

@@ -78,7 +78,6 @@ operations! {
             reply: DkimRotation { dkim_rotation } => *dkim_rotation;
             permission: Manage;
             targets: [Target::Domain(domain)];
-            audit: true;
             subject: {
                 let every = every_seconds.map(|seconds| format!(" every {}d", seconds / 86_400));
                 let now = if *now { " now" } else { "" };
@@ -94,7 +93,6 @@ operations! {
             reply: DkimRotation { dkim_rotation } => *dkim_rotation;
             permission: Manage;
             targets: [Target::Domain(domain)];
-            audit: true;
             subject: Some(format!("{domain}: off"));
             log_name: "dkim-rotate";
         }

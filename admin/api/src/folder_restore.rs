@@ -3,7 +3,7 @@
 use mailrook_types::{Address, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{Secret, Target, operation::operations};
+use crate::{Secret, operation::operations};
 
 operations! {
     command: "folder-restore" => FolderRestore;
@@ -17,9 +17,6 @@ operations! {
             call: snapshots -> Vec<RecoveryPoint>;
             reply: Snapshots(snapshots) => snapshots;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Starts a dry run, which lists an account's folders at a point in time and counts the
@@ -33,8 +30,6 @@ operations! {
             call: preview -> Box<FolderRestoreJob>;
             reply: Job(job) => job;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(selection.describe());
         }
 
@@ -49,8 +44,6 @@ operations! {
             call: start -> Box<FolderRestoreJob>;
             reply: Job(job) => job;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(selection.describe());
         }
 
@@ -60,9 +53,6 @@ operations! {
             call: progress -> Box<FolderRestoreJob>;
             reply: Job(job) => job;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
     }
 }

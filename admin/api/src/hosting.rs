@@ -19,8 +19,6 @@ operations! {
             reply: Usage(usage) => usage;
             permission: Lookup;
             targets: [Target::Domain(domain)];
-            audit: false;
-            subject: None;
         }
 
         /// Changes the limits of a domain. Omitted limits are left unchanged.
@@ -35,8 +33,6 @@ operations! {
             call: limit -> (DomainLimitsInfo, bool);
             reply: Limited { limits, changed } => (limits, changed);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(describe_limits(
                 &Some(domain.clone()),
                 &None,
@@ -55,8 +51,6 @@ operations! {
             call: suspend -> (Option<SuspensionInfo>, bool);
             reply: Suspension { suspension, changed } => (suspension, changed);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(domain.to_string());
             log_name: "domain-suspend";
         }
@@ -67,8 +61,6 @@ operations! {
             call: resume -> (Option<SuspensionInfo>, bool);
             reply: Suspension { suspension, changed } => (suspension, changed);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(domain.to_string());
             log_name: "domain-resume";
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::{Target, operation::operations};
+use crate::operation::operations;
 
 operations! {
     command: "journal" => Journal;
@@ -18,8 +18,6 @@ operations! {
             call: add -> JournalReply;
             reply: Journal { journal_reply } => *journal_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(journal.to_string());
         }
 
@@ -29,8 +27,6 @@ operations! {
             call: remove -> JournalReply;
             reply: Journal { journal_reply } => *journal_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(journal.to_string());
         }
 
@@ -40,9 +36,6 @@ operations! {
             call: list -> JournalReply;
             reply: Journal { journal_reply } => *journal_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
     }
 }

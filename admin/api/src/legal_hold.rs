@@ -5,7 +5,7 @@ use std::fmt;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::{Target, operation::operations};
+use crate::operation::operations;
 
 operations! {
     command: "legal-hold" => LegalHold;
@@ -25,8 +25,6 @@ operations! {
             call: set -> LegalHoldOutcome;
             reply: Outcome(outcome) => outcome;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{scope}: {reason:?}"));
             deadline: None;
         }
@@ -39,8 +37,6 @@ operations! {
             call: lift -> LegalHoldOutcome;
             reply: Outcome(outcome) => outcome;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(scope.to_string());
             deadline: None;
         }
@@ -51,9 +47,6 @@ operations! {
             call: list -> Vec<LegalHoldInfo>;
             reply: Holds(holds) => holds;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
     }
 }

@@ -22,8 +22,6 @@ operations! {
             call: domain_alias_add -> DomainAliasChange;
             reply: DomainAlias(alias) => alias;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{alias} for {domain}"));
             log_name: "domain-alias-add";
         }
@@ -39,8 +37,6 @@ operations! {
             call: domain_alias_remove -> DomainAliasChange;
             reply: DomainAlias(alias) => alias;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(alias.to_string());
             log_name: "domain-alias-remove";
             deadline: Some(SEARCH_DEADLINE);
@@ -52,8 +48,6 @@ operations! {
             call: domain_rename_plan -> DomainRenamePlan;
             reply: DomainRenamePlan(plan) => plan;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
             subject: Some(format!("{from} to {to}"));
             log_name: "domain-rename-plan";
         }
@@ -65,8 +59,6 @@ operations! {
             call: domain_rename -> DomainRenameProgress;
             reply: DomainRename(rename) => rename;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{from} to {to}"));
             log_name: "domain-rename";
         }
@@ -84,7 +76,6 @@ operations! {
             top_level_reply: Account { account, .. } => account;
             permission: Manage;
             targets: [Target::Subject(from), Target::Subject(to)];
-            audit: true;
             subject: Some(match keep_old_address {
                 true => format!("{from} to {to}, keeping the old address"),
                 false => format!("{from} to {to}"),
@@ -124,7 +115,6 @@ operations! {
             top_level_reply: Noted { note, .. } => note;
             permission: Manage;
             targets: [Target::Subject(address)];
-            audit: true;
             subject: Some(address.to_string());
             log_name: "address-release";
         }
@@ -135,8 +125,6 @@ operations! {
             call: master_bind -> String;
             top_level_reply: Noted { note, .. } => note;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(address.to_string());
             log_name: "master-bind";
         }
@@ -154,7 +142,6 @@ operations! {
             reply: Settings(settings) => settings;
             permission: Lookup;
             targets: addresses.iter().map(Target::Subject);
-            audit: false;
             subject: addresses.first().map(ToString::to_string);
             log_name: "address-settings";
             deadline: None;
@@ -166,8 +153,6 @@ operations! {
             call: domain_settings -> DependentSettings;
             reply: Settings(settings) => settings;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
             subject: Some(domain.to_string());
             log_name: "domain-settings";
             deadline: None;

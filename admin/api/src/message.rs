@@ -32,7 +32,6 @@ operations! {
             call: export -> MessagePage;
             reply: Found(found) => found;
             permission: Site;
-            targets: [Target::Site];
             audit: true;
             subject: Some(search.describe());
             next_page: Found(page) => search.after = Some(page.next?);
@@ -50,7 +49,6 @@ operations! {
             call: read -> MessageChunk;
             reply: Chunk(chunk) => chunk;
             permission: Site;
-            targets: [Target::Site];
             audit: true;
             subject: Some(format!(
                 "{}, mailbox {:?}, UIDVALIDITY {}, UID {uid}",
@@ -70,7 +68,6 @@ operations! {
             reply: Removed(removed) => removed;
             permission: Manage;
             targets: [Target::Subject(&location.account)];
-            audit: true;
             subject: Some(format!(
                 "{}, mailbox {:?}, UIDVALIDITY {}, UIDs {uids}",
                 location.account, location.mailbox, location.uid_validity
@@ -88,8 +85,6 @@ operations! {
             call: mark_removed -> u64;
             reply: Marked(marked) => marked;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{account}, bodies {}", some(bodies)));
             deadline: None;
         }

@@ -3,7 +3,7 @@
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
-use crate::{ScriptOwner, Target, operation::operations};
+use crate::{ScriptOwner, operation::operations};
 
 operations! {
     command: "namespace" => Namespace;
@@ -16,8 +16,6 @@ operations! {
             call: set -> NamespaceReply;
             reply: Namespace { namespace_reply } => *namespace_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(setting.scope.to_string());
         }
 
@@ -27,8 +25,6 @@ operations! {
             call: remove -> NamespaceReply;
             reply: Namespace { namespace_reply } => *namespace_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(scope.to_string());
         }
 
@@ -38,9 +34,6 @@ operations! {
             call: list -> NamespaceReply;
             reply: Namespace { namespace_reply } => *namespace_reply;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
     }
 }

@@ -24,8 +24,6 @@ operations! {
             reply: Defaults(defaults) => defaults;
             permission: Lookup;
             targets: domain.iter().map(Target::Domain);
-            audit: false;
-            subject: None;
         }
 
         /// Changes the default quota of a domain, or of the site. It takes effect for the accounts on
@@ -40,7 +38,6 @@ operations! {
             reply: DefaultSet { default, changed } => (default, changed);
             permission: Manage;
             targets: [domain.as_ref().map_or(Target::Site, Target::Domain)];
-            audit: true;
             subject: Some(describe_limits(
                 domain,
                 &None,
@@ -65,8 +62,6 @@ operations! {
             reply: Usage { accounts, next } => (accounts, next);
             permission: Lookup;
             targets: domain.iter().map(Target::Domain);
-            audit: false;
-            subject: None;
             next_page: Usage { next, .. } => *after = Some(next?);
         }
 
@@ -82,7 +77,6 @@ operations! {
             permission: Manage;
             targets: [domain.as_ref().map_or(Target::Site, Target::Domain)];
             audit: false;
-            subject: None;
             next_page: Usage { next, .. } => *after = Some(next?);
         }
 
@@ -93,8 +87,6 @@ operations! {
             reply: Autoexpunge(autoexpunge) => autoexpunge;
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
             log_name: "autoexpunge-list";
         }
 
@@ -116,8 +108,6 @@ operations! {
             call: autoexpunge_set -> (AutoexpungeInfo, bool);
             reply: AutoexpungeSet { setting, changed } => (setting, changed);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(describe_limits(
                 domain,
                 account,
@@ -142,9 +132,6 @@ operations! {
             call: autoexpunge_preview -> ExpiringMail;
             reply: AutoexpungePreview { expiring, .. } => expiring;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
             log_name: "autoexpunge-preview";
             next_page: AutoexpungePreview { next, .. } => *after = Some(next?);
         }

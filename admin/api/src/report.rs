@@ -28,9 +28,7 @@ operations! {
             call: catch_up -> (Option<u64>, Vec<String>);
             reply: CatchUp { next, errors } => (next, errors);
             permission: Site;
-            targets: [Target::Site];
             audit: false;
-            subject: None;
             next_page: CatchUp { next, .. } => *from = Some(next?);
         }
 
@@ -44,7 +42,6 @@ operations! {
                 .domain
                 .as_ref()
                 .map_or(Target::Site, Target::Domain)];
-            audit: false;
             subject: selection.domain.as_ref().map(ToString::to_string);
         }
 
@@ -58,7 +55,6 @@ operations! {
                 .domain
                 .as_ref()
                 .map_or(Target::Site, Target::Domain)];
-            audit: false;
             subject: selection.domain.as_ref().map(ToString::to_string);
         }
 
@@ -73,8 +69,6 @@ operations! {
             call: import -> Vec<ImportedReport>;
             reply: Imported(imported) => imported;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(format!("{:?}", name.chars().take(200).collect::<String>()));
         }
 
@@ -84,8 +78,6 @@ operations! {
             call: mailbox_add -> Vec<Address>;
             reply: MailboxesChanged(changed) => changed;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -95,8 +87,6 @@ operations! {
             call: mailbox_remove -> Vec<Address>;
             reply: MailboxesChanged(changed) => changed;
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -106,9 +96,6 @@ operations! {
             call: mailbox_list -> Vec<ReportMailbox>;
             reply: Mailboxes(mailboxes) => mailboxes;
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
     }
 }

@@ -23,7 +23,6 @@ operations! {
                 true => vec![Target::Site],
                 false => rule.scope.targets(),
             };
-            audit: true;
             subject: Some(rule.subject());
         }
 
@@ -39,8 +38,6 @@ operations! {
             reply: Rules { rules } => rules;
             permission: Lookup;
             targets: scope.targets();
-            audit: false;
-            subject: None;
             next_page: Rules { rules } => *after = Some(rules.last()?.id.clone());
         }
 
@@ -51,7 +48,6 @@ operations! {
             reply: Removed { removed } => removed;
             permission: Manage;
             targets: [Target::Rules(ids)];
-            audit: true;
             subject: Some(format!("{ids:?}"));
         }
 
@@ -64,8 +60,6 @@ operations! {
             permission: Lookup;
             targets:
                 Target::Subject(&message.recipient).and(message.login.iter().map(Target::Subject));
-            audit: false;
-            subject: None;
         }
 
         /// Replaces the senders who may send mail to an alias; if the list is empty, only returns the

@@ -41,8 +41,6 @@ operations! {
             reply: LimitList { owners, omitted } => (owners, omitted);
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
             log_name: "sending-limits";
         }
 
@@ -58,7 +56,6 @@ operations! {
             reply: Hold { user, hold, changed } => (user, hold, changed);
             permission: Manage;
             targets: [Target::Stopped(address)];
-            audit: true;
             subject: Some(format!("{address}: {reason:?}"));
         }
 
@@ -69,7 +66,6 @@ operations! {
             reply: Hold { user, hold, changed } => (user, hold, changed);
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
             log_name: "sending-holds";
         }
@@ -81,8 +77,6 @@ operations! {
             reply: HoldList { holds, omitted } => (holds, omitted);
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
             log_name: "sending-holds";
         }
 
@@ -94,7 +88,6 @@ operations! {
             reply: Hold { user, hold, changed } => (user, hold, changed);
             permission: Manage;
             targets: [Target::Stopped(address)];
-            audit: true;
             subject: Some(address.to_string());
         }
 
@@ -113,8 +106,6 @@ operations! {
             call: relay_set -> (RelayInfo, bool, Option<String>);
             reply: Relay { relay, changed, warning } => (relay, changed, warning);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: {
                 let tls = tls.map(|tls| format!(" --tls {tls}")).unwrap_or_default();
                 let user = (login.as_ref()).map(|login| format!(" --login {:?}", login.user));
@@ -131,8 +122,6 @@ operations! {
             call: relay_remove -> (RelayInfo, bool, Option<String>);
             reply: Relay { relay, changed, warning } => (relay, changed, warning);
             permission: Site;
-            targets: [Target::Site];
-            audit: true;
             subject: Some(sender.to_string());
         }
 
@@ -142,9 +131,6 @@ operations! {
             call: relay_list -> (Vec<RelayInfo>, u64);
             reply: RelayList { relays, omitted } => (relays, omitted);
             permission: SiteLookup;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
     }
 }

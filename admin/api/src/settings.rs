@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Secret, Target, operation::operations};
+use crate::{Secret, operation::operations};
 
 operations! {
     command: "settings" => Settings;
@@ -17,9 +17,6 @@ operations! {
             call: list -> MaskedSettings;
             reply: SiteSettings { site_settings } => site_settings;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Returns the site settings unmasked, for editing. Only on a node's Unix socket.
@@ -28,9 +25,6 @@ operations! {
             call: export -> SettingsExport;
             reply: SettingsExport { settings_export } => *settings_export;
             permission: Site;
-            targets: [Target::Site];
-            audit: false;
-            subject: None;
         }
 
         /// Replaces all site settings, and has the nodes apply them. Only on a node's Unix socket.
@@ -45,7 +39,6 @@ operations! {
             call: replace -> SettingsOutcome;
             reply: SettingsOutcome { settings_outcome } => *settings_outcome;
             permission: Site;
-            targets: [Target::Site];
             audit: !dry_run;
             subject: Some(if *dry_run { "dry run" } else { "site settings" }.to_owned());
             log_name: "config-set";

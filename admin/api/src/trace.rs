@@ -70,7 +70,6 @@ operations! {
             reply: Logins(logins) => logins;
             permission: Lookup;
             targets: [Target::Subject(address)];
-            audit: false;
             subject: Some(address.to_string());
             log_name: "account-logins";
         }
@@ -91,8 +90,6 @@ operations! {
             reply: Audit { entries, next_until_ms } => (entries, next_until_ms);
             permission: Lookup;
             targets: [];
-            audit: false;
-            subject: None;
             log_name: "audit";
             next_page: Audit { next_until_ms, .. } => *until_ms = Some(next_until_ms?);
         }

@@ -12,14 +12,14 @@
 /// | `call` | name and result type of the function that returns an [`AdminCall`](crate::AdminCall) |
 /// | `reply` | a match arm for each possible reply; `top_level_reply` bypasses a group's reply enum |
 /// | `permission` | the [`Permission`](crate::Permission) that the caller needs |
-/// | `targets` | every [`Target`](crate::Target) that the caller's grant must cover |
-/// | `audit` | true if the request may change something, or reads users' mail or scripts |
-/// | `subject` | description for the log, never with a password, token or message |
 ///
 /// These entries are optional:
 ///
 /// | entry | value | default |
 /// |---|---|---|
+/// | `targets` | every [`Target`](crate::Target) that the caller's grant must cover | the whole site |
+/// | `audit` | true if the request may change something, or reads users' mail or scripts | true for `write` |
+/// | `subject` | description for the log, never with a password, token or message | `None` |
 /// | `log_name` | command name in the log and the audit log | the id, with `-` for `/` |
 /// | `argument_permission` | permission and action name, if the arguments decide them | `None` |
 /// | `audit_subject` | description for the audit log | `subject` |
@@ -68,9 +68,9 @@ macro_rules! operations {
                 call: $call:ident -> $Output:ty;
                 $level:ident: $($reply:ident $reply_fields:tt => $output:expr),+;
                 permission: $permission:ident;
-                targets: $targets:expr;
-                audit: $audit:expr;
-                subject: $subject:expr;
+                $(targets: $targets:expr;)?
+                $(audit: $audit:expr;)?
+                $(subject: $subject:expr;)?
                 $(log_name: $log_name:expr;)?
                 $(argument_permission: $argument_permission:expr;)?
                 $(audit_subject: $audit_subject:expr;)?
@@ -173,7 +173,9 @@ macro_rules! operations {
             /// Lists the objects that the caller's grant must cover.
             pub fn targets(&self) -> Vec<$crate::Target<'_>> {
                 match self {
-                    $(Self::$Variant $({ $($field),* })? $(($body))? => Vec::from_iter($targets),)*
+                    $(Self::$Variant $({ $($field),* })? $(($body))? => {
+                        Vec::from_iter(operations!(@first $($targets,)? [$crate::Target::Site]))
+                    })*
                     $(Self::$Group(request) => request.targets(),)*
                 }
             }
@@ -181,7 +183,9 @@ macro_rules! operations {
             /// True if the request belongs in the audit log.
             pub fn is_audited(&self) -> bool {
                 match self {
-                    $(Self::$Variant $({ $($field),* })? $(($body))? => $audit,)*
+                    $(Self::$Variant $({ $($field),* })? $(($body))? => {
+                        operations!(@first $($audit,)? !operations!(@is_read_only $mode))
+                    })*
                     $(Self::$Group(request) => request.is_audited(),)*
                 }
             }
@@ -190,7 +194,9 @@ macro_rules! operations {
             /// sufficient.
             pub fn subject(&self) -> Option<String> {
                 match self {
-                    $(Self::$Variant $({ $($field),* })? $(($body))? => $subject,)*
+                    $(Self::$Variant $({ $($field),* })? $(($body))? => {
+                        operations!(@first $($subject,)? None)
+                    })*
                     $(Self::$Group(request) => request.subject(),)*
                 }
             }
