@@ -5,7 +5,7 @@
 //! fingerprint is in the join token; members include their CA certificates in the chain for this
 //! purpose. The member decides based on the request's contents, which are opaque to this module.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -166,8 +166,23 @@ fn handshake_error(address: &str, error: std::io::Error) -> JoinRequestError {
 /// Creates a connector without a client certificate. Without a fingerprint it accepts any server,
 /// which the caller must then authenticate.
 pub(crate) fn connector(ca_fingerprint: Option<[u8; 32]>) -> Result<TlsConnector, TlsError> {
+    connector_with_check(move |shown, others| {
+        let Some(fingerprint) = ca_fingerprint else {
+            return Ok(());
+        };
+        verify_chain(fingerprint, shown, others)
+            .map_err(|why| TlsCertificateError::Other(OtherError(Arc::new(why))))
+    })
+}
+
+/// Creates a connector without a client certificate. `check` gets the server's certificate and the
+/// rest of its chain.
+pub(super) fn connector_with_check<F>(check: F) -> Result<TlsConnector, TlsError>
+where
+    F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>]) -> CheckResult + Send + Sync + 'static,
+{
     let provider = crypto_provider();
-    let verifier = CaFingerprintVerifier { ca_fingerprint, provider: Arc::clone(&provider) };
+    let verifier = ChainVerifier { check, provider: Arc::clone(&provider) };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -180,11 +195,18 @@ pub(crate) fn connector(ca_fingerprint: Option<[u8; 32]>) -> Result<TlsConnector
     Ok(Arc::new(config).into())
 }
 
-/// Accepts a node whose certificate was signed by the CA with this fingerprint.
-#[derive(Debug)]
-struct CaFingerprintVerifier {
-    ca_fingerprint: Option<[u8; 32]>,
+pub(super) type CheckResult = Result<(), TlsCertificateError>;
+
+/// Leaves the decision on a chain to a function, and verifies the handshake's signature.
+struct ChainVerifier<F> {
+    check: F,
     provider: Arc<CryptoProvider>,
+}
+
+impl<F> fmt::Debug for ChainVerifier<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ChainVerifier")
+    }
 }
 
 #[derive(Debug, Error)]
@@ -197,38 +219,36 @@ enum VerificationError {
     NoNode,
 }
 
-impl CaFingerprintVerifier {
-    /// Verifies that the CA signed the presented certificate, whose key signs the handshake.
-    /// Presenting the CA certificate alone proves nothing, because it is public.
-    fn verify(
-        &self,
-        shown: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-    ) -> Result<(), VerificationError> {
-        let Some(fingerprint) = self.ca_fingerprint else {
-            return Ok(());
-        };
-        let is_ca = |other: &&CertificateDer<'_>| Sha256::digest(other)[..] == fingerprint;
-        let ca = others.iter().find(is_ca).ok_or(VerificationError::NoCa)?;
-        let anchor = anchor_from_trusted_cert(ca).map_err(VerificationError::NotSigned)?;
-        let certificate = EndEntityCert::try_from(shown).map_err(VerificationError::NotSigned)?;
-        certificate
-            .verify_for_usage(
-                self.provider.signature_verification_algorithms.all,
-                &[anchor],
-                // No intermediate certificates: the CA signs nodes directly.
-                &[],
-                time_within_validity(shown),
-                KeyUsage::server_auth(),
-                None,
-                None,
-            )
-            .map_err(VerificationError::NotSigned)?;
-        certified_node(shown).map(drop).ok_or(VerificationError::NoNode)
-    }
+/// Verifies that the CA with this fingerprint signed the presented certificate, whose key signs the
+/// handshake. Presenting the CA certificate alone proves nothing, because it is public.
+fn verify_chain(
+    fingerprint: [u8; 32],
+    shown: &CertificateDer<'_>,
+    others: &[CertificateDer<'_>],
+) -> Result<(), VerificationError> {
+    let is_ca = |other: &&CertificateDer<'_>| Sha256::digest(other)[..] == fingerprint;
+    let ca = others.iter().find(is_ca).ok_or(VerificationError::NoCa)?;
+    let anchor = anchor_from_trusted_cert(ca).map_err(VerificationError::NotSigned)?;
+    let certificate = EndEntityCert::try_from(shown).map_err(VerificationError::NotSigned)?;
+    certificate
+        .verify_for_usage(
+            crypto_provider().signature_verification_algorithms.all,
+            &[anchor],
+            // No intermediate certificates: the CA signs nodes directly.
+            &[],
+            time_within_validity(shown),
+            KeyUsage::server_auth(),
+            None,
+            None,
+        )
+        .map_err(VerificationError::NotSigned)?;
+    certified_node(shown).map(drop).ok_or(VerificationError::NoNode)
 }
 
-impl ServerCertVerifier for CaFingerprintVerifier {
+impl<F> ServerCertVerifier for ChainVerifier<F>
+where
+    F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>]) -> CheckResult + Send + Sync,
+{
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -237,9 +257,7 @@ impl ServerCertVerifier for CaFingerprintVerifier {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
-        let verified = self.verify(end_entity, intermediates);
-        let error = |why| TlsCertificateError::Other(OtherError(Arc::new(why)));
-        verified.map_err(|why| TlsError::InvalidCertificate(error(why)))?;
+        (self.check)(end_entity, intermediates).map_err(TlsError::InvalidCertificate)?;
         Ok(ServerCertVerified::assertion())
     }
 

@@ -8,21 +8,14 @@
 use std::sync::{Arc, OnceLock};
 
 use mailrook_types::NodeId;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error as TlsError, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-    version::TLS13,
-};
+use rustls::{CertificateError, pki_types::ServerName};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::{
     ConnectError,
-    credentials::{ALPN, crypto_provider},
     dial::{HANDSHAKE_TIMEOUT, no_answer, secure, start_connection},
     formation::NO_CLUSTER,
-    join_request::ANY_MEMBER,
+    join_request::{ANY_MEMBER, connector_with_check},
     tcp,
     tls_network::NetworkState,
 };
@@ -63,70 +56,22 @@ pub async fn claimed_cluster(address: &str) -> Result<u128, ConnectError> {
 /// Reads the cluster ID and node ID from the server's certificate, without verifying it.
 async fn claimed_identity(address: &str) -> Result<(u128, NodeId), ConnectError> {
     let tcp = tcp::connect(address, |_| {}).await?;
-    let reader = Arc::new(NameReader::default());
-    let mut config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&TLS13])
-        .map_err(ConnectError::other)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::clone(&reader) as _)
-        .with_no_client_auth();
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    let identity = Arc::new(OnceLock::<(u128, NodeId)>::new());
+    let recorded = Arc::clone(&identity);
+    let connector = connector_with_check(move |shown, _| {
+        if let Some(identity) = certified_node(shown) {
+            // A handshake has one certificate.
+            let _ = recorded.set(identity);
+        }
+        Err(CertificateError::ApplicationVerificationFailure)
+    });
     // The API requires a server name, but it is neither sent nor checked.
-    config.enable_sni = false;
     let name = ServerName::try_from(ANY_MEMBER).map_err(ConnectError::other)?;
-    // The handshake always fails, because `NameReader` trusts no certificate.
-    let handshake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
+    // The handshake always fails, because the check trusts no certificate.
+    let handshake = connector.map_err(ConnectError::other)?.connect(name, tcp);
     if timeout(HANDSHAKE_TIMEOUT, handshake).await.is_err() {
         return Err(no_answer());
     }
-    let claimed = reader.0.get().copied().filter(|(cluster, _)| *cluster != NO_CLUSTER);
+    let claimed = identity.get().copied().filter(|(cluster, _)| *cluster != NO_CLUSTER);
     claimed.ok_or_else(|| ConnectError::other("the server did not present a node certificate"))
-}
-
-/// Certificate verifier that records the name in the certificate, and then rejects it.
-#[derive(Debug, Default)]
-struct NameReader(OnceLock<(u128, NodeId)>);
-
-fn untrusted() -> TlsError {
-    CertificateError::ApplicationVerificationFailure.into()
-}
-
-impl ServerCertVerifier for NameReader {
-    fn verify_server_cert(
-        &self,
-        shown: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, TlsError> {
-        if let Some(identity) = certified_node(shown) {
-            // A handshake has one certificate.
-            let _ = self.0.set(identity);
-        }
-        Err(untrusted())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _certificate: &CertificateDer<'_>,
-        _signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        Err(untrusted())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _message: &[u8],
-        _certificate: &CertificateDer<'_>,
-        _signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        Err(untrusted())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = crypto_provider().signature_verification_algorithms;
-        algorithms.supported_schemes()
-    }
 }
