@@ -74,6 +74,13 @@ impl Release {
             let rename = |line: String, (old, new): (&str, &str)| line.replace(old, new);
             let line = RENAMED.into_iter().fold(arguments.join(" "), rename);
             *arguments = line.split(' ').map(str::to_owned).collect();
+            if line == "sending limits --site" {
+                // The built-in limits were defaults of configuration keys.
+                let limits = output["limits"].as_object_mut().unwrap().values_mut();
+                for limit in limits.filter(|limit| limit["set_by"] == "configuration") {
+                    limit["set_by"] = json!("default");
+                }
+            }
             if line == "bayes stats" {
                 // Duplicates of `ham` and `spam`.
                 output.as_object_mut().unwrap().retain(|name, _| name != "good" && name != "junk");
