@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use self::script_names::ScriptNameIndex;
 pub use self::{
     binding_window::BindingWindow,
-    new_names::{NewNameError, check_new_name, check_new_parent},
+    new_names::{NewNameError, check_new_name, check_new_parent, parse_new_parent},
     script_names::ScriptNames,
     view::{NamespaceView, PUBLIC_FOLDERS},
 };

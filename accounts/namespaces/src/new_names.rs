@@ -43,6 +43,13 @@ pub fn check_new_parent(
     layout.map_or(Ok(()), |layout| layout.check_new_parent(name)).map_err(NewNameError::Layout)
 }
 
+/// Parses an argument that names a new parent, and checks it without a layout.
+pub fn parse_new_parent(text: &str) -> Result<MailboxName, String> {
+    let name = MailboxName::parse(text).map_err(|error| error.to_string())?;
+    check_new_parent(&name, None).map_err(|why| why.to_string())?;
+    Ok(name)
+}
+
 impl fmt::Display for NewNameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -5,7 +5,7 @@
 //! both at once, but would abort a running LDAP sync.
 
 use mailrook_account_sync::keep_disabled;
-use mailrook_admin_api::{DisablingAuthority, RESTORE_STAGING_PREFIX};
+use mailrook_admin_api::DisablingAuthority;
 use mailrook_directory::disablement::{DisabledBy, Disablement};
 use mailrook_directory::domain_controls::is_suspended;
 use mailrook_shared_state::policies;
@@ -15,6 +15,7 @@ use mailrook_types::{AccountId, Address};
 use crate::{
     operator::Operator,
     request_handler::{AdminError, AdminResult, RequestHandler},
+    restore::is_staged,
 };
 
 /// Maximum attempts to update a record that other commands are changing too.
@@ -199,7 +200,7 @@ impl RequestHandler {
             let (before, version) = stored.map_or((None, 0), |of| (Some(of.value), of.version));
             let record = directory.account_by_id(account).await?;
             // An account that is being restored gets the record of the backup.
-            let record = record.filter(|record| record.enabled || !is_staged(record));
+            let record = record.filter(|record| record.enabled || !is_staged(&record.address));
             let wanted = record.and_then(|record| after(&record, before));
             let Some(wanted) = wanted.filter(|wanted| Some(*wanted) != before) else {
                 return Ok(false);
@@ -224,11 +225,6 @@ fn rank(by: Operator<'_>) -> DisabledBy {
         true => DisabledBy::Site,
         false => DisabledBy::Domain,
     }
-}
-
-fn is_staged(record: &AccountRecord) -> bool {
-    let name = record.address.local.as_str();
-    name.starts_with(RESTORE_STAGING_PREFIX)
 }
 
 fn set_enabled(record: &AccountRecord, enabled: bool) -> MetaCommand {

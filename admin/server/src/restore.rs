@@ -23,9 +23,9 @@ use mailrook_store_api::{
         AccountRecord, Credential, MetaCommand, NewAccount, SecondFactor, TotpKey, meta_command,
     },
     shard::{
-        AccountOperation, AccountOperationReply, AnnotationUpdate, AppendBatch, BodySource,
-        CommandRefusal, KEPT_MAILBOX_ID, MailboxRef, NewMailbox, NewMessage, RestoredNumbers,
-        SERVER_MAILBOX_ID, ShardAnswer, ShardQuery, retention_call,
+        AccountOperation, AccountOperationReply, AnnotationUpdate, AppendBatch, CommandRefusal,
+        KEPT_MAILBOX_ID, MailboxRef, NewMailbox, NewMessage, RestoredNumbers, SERVER_MAILBOX_ID,
+        ShardAnswer, ShardQuery, retention_call,
     },
 };
 use mailrook_types::{
@@ -67,6 +67,11 @@ pub(super) fn mailbox_name(text: &str) -> Result<MailboxName, AdminError> {
     name.map_err(|error| {
         AdminError::Invalid(format!("{text:?} is not a valid mailbox name: {error}"))
     })
+}
+
+/// True for the address that an account has while it is being restored.
+pub(crate) fn is_staged(address: &Address) -> bool {
+    address.local.as_str().starts_with(mailrook_admin_api::RESTORE_STAGING_PREFIX)
 }
 
 impl RequestHandler {
@@ -584,7 +589,7 @@ fn split_for_commands(
     let mut bytes = 0;
     for (uid, message) in uids.iter().zip(messages) {
         let uid = Uid::new(*uid).ok_or_else(|| zero("UID"))?;
-        let len = stored_len(&message) + MESSAGE_FIELDS_BYTES;
+        let len = message.inline_len() + MESSAGE_FIELDS_BYTES;
         bytes += len;
         match parts.last_mut() {
             Some(part) if bytes <= COMMAND_BYTES => part.push((uid, message)),
@@ -595,14 +600,6 @@ fn split_for_commands(
         }
     }
     Ok((mailbox, parts))
-}
-
-fn stored_len(message: &NewMessage) -> usize {
-    let body = match &message.body.source {
-        BodySource::Inline(chunks) => chunks.iter().map(|chunk| chunk.bytes.len()).sum(),
-        BodySource::Uploaded { .. } => 0,
-    };
-    body + message.body.detail.len() + message.body.signature.len() + message.prefix.len()
 }
 
 /// Validates messages before they are stored.

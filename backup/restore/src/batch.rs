@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 
 use mailrook_admin_api::{RestoreBatch, restore_calls};
-use mailrook_store_api::shard::{AppendBatch, BodySource, MailboxRef, NewMessage};
+use mailrook_store_api::shard::{AppendBatch, MailboxRef, NewMessage};
 use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
 
 use super::{admin_connection::AdminConnection, error::RestoreError};
@@ -76,14 +76,14 @@ impl MessageBatch {
     /// True if `message` does not fit into this batch.
     pub(super) fn is_full_with(&self, message: &NewMessage) -> bool {
         let count = self.messages.len();
-        count >= BATCH_MESSAGES || count > 0 && self.bytes + stored_len(message) > BATCH_BYTES
+        count >= BATCH_MESSAGES || count > 0 && self.bytes + message.inline_len() > BATCH_BYTES
     }
 
     /// Adds a message. Its UID must be higher than all previous ones.
     pub(super) fn push(&mut self, uid: Uid, mut message: NewMessage) {
         // Clear `\Deleted`, or the next EXPUNGE would remove the message again.
         message.flags.system = message.flags.system - SystemFlags::DELETED;
-        self.bytes += stored_len(&message);
+        self.bytes += message.inline_len();
         self.head.uids.push(uid.get());
         self.messages.push(message);
     }
@@ -120,14 +120,6 @@ impl EncodedBatch {
         let kept = uids == sequence_set(&original);
         Ok(if kept { 0 } else { original.len() })
     }
-}
-
-fn stored_len(message: &NewMessage) -> usize {
-    let body = match &message.body.source {
-        BodySource::Inline(chunks) => chunks.iter().map(|chunk| chunk.bytes.len()).sum(),
-        BodySource::Uploaded { .. } => 0,
-    };
-    body + message.body.detail.len() + message.body.signature.len() + message.prefix.len()
 }
 
 /// Formats ascending UIDs as a sequence set, such as `4:7,9`.

@@ -18,6 +18,7 @@ use std::{
 };
 
 use mailrook_admin_api::{AdminCall, RESTORE_WRITE_WINDOW, restore_calls};
+use mailrook_admin_cli::Context;
 use mailrook_admin_host::RestoreMonitor;
 use tokio::time::Instant;
 
@@ -68,6 +69,17 @@ impl RestoreLease {
             }
             thread::sleep(INTERVAL);
         }
+    }
+
+    /// Like [`RestoreLease::acquire`], but warns on the terminal. A dry run takes no lease.
+    pub(super) fn for_command(
+        server: &AdminConnection,
+        context: &Context,
+        dry_run: bool,
+    ) -> Result<Option<RestoreLease>, RestoreError> {
+        (!dry_run)
+            .then(|| RestoreLease::acquire(server, &|text| context.output.warn(text)))
+            .transpose()
     }
 
     /// Tells whether a write may begin.

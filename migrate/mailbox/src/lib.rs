@@ -41,7 +41,7 @@ pub use folder_names::{
 };
 pub use local::Stores;
 pub use mail_request::{MailRequest, response_error};
-pub use mailrook_namespaces::{NamespaceLayout, check_new_parent};
+pub use mailrook_namespaces::{NamespaceLayout, parse_new_parent};
 pub use mailrook_sharing::guest_access::parse_shared_name;
 pub use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl, UidChoice, Uidl,

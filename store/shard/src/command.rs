@@ -610,6 +610,17 @@ pub struct NewMessage {
     pub flags: Flags,
 }
 
+impl NewMessage {
+    /// Bytes of mail and derived data that the message adds to a command.
+    pub fn inline_len(&self) -> usize {
+        let body = match &self.body.source {
+            BodySource::Inline(chunks) => chunks.iter().map(|chunk| chunk.bytes.len()).sum(),
+            BodySource::Uploaded { .. } => 0,
+        };
+        body + self.body.detail.len() + self.body.signature.len() + self.prefix.len()
+    }
+}
+
 /// Body of a message with its derived data, the same for every recipient.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMessageBody {

@@ -8,7 +8,6 @@
 
 use std::{collections::HashSet, fmt};
 
-use mailrook_admin_api::RESTORE_STAGING_PREFIX;
 use mailrook_shared_state::policies;
 use mailrook_sharing::{ShareAudience, SharingOwners, delegation::address_of};
 use mailrook_store_api::{
@@ -24,7 +23,7 @@ use super::{
     privileged_mail::PrivilegedMail,
     privileges::{Holders, Privilege},
 };
-use crate::request_handler::AdminError;
+use crate::{request_handler::AdminError, restore::is_staged};
 
 /// Maximum number of addresses that are followed through delegation.
 const DELEGATORS_MAX: usize = 1000;
@@ -102,7 +101,7 @@ impl ScopedHandler<'_> {
         address: &Address,
     ) -> Result<Option<Reach>, AdminError> {
         let address = self.folded(address).await?;
-        if is_restore(&address) {
+        if is_staged(&address) {
             return Ok(Some(Reach::Restore));
         }
         let privilege = self.privilege_of(&address).await?;
@@ -141,7 +140,7 @@ impl ScopedHandler<'_> {
         address: &Address,
         account: Option<AccountId>,
     ) -> Result<Option<Reach>, AdminError> {
-        if is_restore(address) {
+        if is_staged(address) {
             return Ok(Some(Reach::Restore));
         }
         if let Some(privilege) = self.privilege_of(address).await? {
@@ -215,8 +214,4 @@ impl ScopedHandler<'_> {
         }
         Ok(None)
     }
-}
-
-fn is_restore(address: &Address) -> bool {
-    address.local.as_str().starts_with(RESTORE_STAGING_PREFIX)
 }

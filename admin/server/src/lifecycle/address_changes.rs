@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, slice, sync::Arc};
 
 use mailrook_account_sync::{AddressClaim, AddressGuard};
-use mailrook_admin_api::{ApplyProblem, Declaration, RESTORE_STAGING_PREFIX};
+use mailrook_admin_api::{ApplyProblem, Declaration};
 use mailrook_directory::restored::linked_ids;
 use mailrook_store_api::{
     DirectoryCalls,
@@ -12,7 +12,10 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain};
 
 use super::AddressHolds;
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::{
+    request_handler::{AdminError, RequestHandler},
+    restore::is_staged,
+};
 
 impl RequestHandler {
     /// Returns the guard against the reuse of addresses.
@@ -191,10 +194,6 @@ impl RequestHandler {
         let accounts = accounts.into_iter().map(|record| record.address);
         Ok(accounts.chain(aliases.into_iter().map(|record| record.address)).collect())
     }
-}
-
-fn is_staged(address: &Address) -> bool {
-    address.local.as_str().starts_with(RESTORE_STAGING_PREFIX)
 }
 
 fn in_domain(address: &Address, domain: &Domain) -> Address {

@@ -141,7 +141,7 @@ impl RequestHandler {
         match (domain, account) {
             (None, None) => Ok((PolicySubject::Site, None)),
             (Some(domain), None) => {
-                self.require_quota_domain(domain).await?;
+                self.known_domain(domain).await?;
                 Ok((PolicySubject::Domain(domain.clone()), None))
             }
             (None, Some(address)) => {

@@ -31,7 +31,7 @@ impl RequestHandler {
             }
         }
         if let Some(domain) = &only {
-            self.require_quota_domain(domain).await?;
+            self.known_domain(domain).await?;
             domains.retain(|listed| listed.domain == only);
         }
         domains.sort_by(|a, b| a.domain.cmp(&b.domain));

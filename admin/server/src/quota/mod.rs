@@ -21,7 +21,7 @@ mod warnings;
 use mailrook_admin_api::{AdminReply, LimitSetting, QuotaRequest};
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject};
-use mailrook_types::{Domain, Timestamp};
+use mailrook_types::Timestamp;
 
 pub(crate) use kept_summary::hide_legal_holds;
 pub use kept_summary::{KeptSummary, held_mail_problem};
@@ -84,7 +84,7 @@ impl RequestHandler {
         edit: impl Fn(P) -> P,
     ) -> Result<(P, bool), AdminError> {
         if let PolicySubject::Domain(domain) = &owner {
-            self.require_quota_domain(domain).await?;
+            self.known_domain(domain).await?;
         }
         let key = PolicyKey::of(P::KIND, owner);
         for _ in 0..ATTEMPTS_MAX {
@@ -103,13 +103,6 @@ impl RequestHandler {
             }
         }
         Err(contended())
-    }
-
-    async fn require_quota_domain(&self, domain: &Domain) -> Result<(), AdminError> {
-        match self.directory.has_domain(domain).await? {
-            true => Ok(()),
-            false => Err(MetaRefusal::NoSuchDomain(domain.clone()).into()),
-        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_namespaces::check_new_parent;
+use mailrook_namespaces::parse_new_parent;
 use mailrook_types::{Address, MailboxName, Timestamp};
 
 use super::{
@@ -28,18 +28,11 @@ pub struct AccountArguments {
     #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
     into: Option<Address>,
     /// Restore a copy of the mailboxes under this folder, separate from existing mail
-    #[arg(long = "into-mailbox", value_name = "MAILBOX", value_parser = parse_new_mailbox)]
+    #[arg(long = "into-mailbox", value_name = "MAILBOX", value_parser = parse_new_parent)]
     into_folder: Option<MailboxName>,
     /// Show what is missing without restoring it
     #[arg(long)]
     dry_run: bool,
-}
-
-/// Parses the name of a mailbox that the restore creates.
-fn parse_new_mailbox(text: &str) -> Result<MailboxName, String> {
-    let name = MailboxName::parse(text).map_err(|error| error.to_string())?;
-    check_new_parent(&name, None).map_err(|why| why.to_string())?;
-    Ok(name)
 }
 
 /// Runs `mailrook restore account`.
@@ -47,10 +40,7 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
     let started = Timestamp::now();
     let (source, selection) = arguments.selection.open(&arguments.source, context)?;
     let server = &AdminConnection::new(context.client()?.clone());
-    let lease = match arguments.dry_run {
-        true => None,
-        false => Some(RestoreLease::acquire(server, &|text| context.output.warn(text))?),
-    };
+    let lease = RestoreLease::for_command(server, context, arguments.dry_run)?;
     let terminal = Terminal::new(&source, context);
     let result = DirectoryState::salvage(&source, |directory| {
         let mut losses = Losses::default();
@@ -99,9 +89,9 @@ mod tests {
 
     #[test]
     fn into_mailbox_refuses_the_shared_namespace() {
-        assert!(parse_new_mailbox("Restored/Other Users").is_ok());
-        let refused = parse_new_mailbox("Other Users/bob@example.org");
+        assert!(parse_new_parent("Restored/Other Users").is_ok());
+        let refused = parse_new_parent("Other Users/bob@example.org");
         assert_eq!(refused, Err(RESERVED_NAME_TEXT.to_owned()));
-        assert!(parse_new_mailbox("Restored/..").is_err());
+        assert!(parse_new_parent("Restored/..").is_err());
     }
 }

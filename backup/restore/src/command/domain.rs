@@ -41,10 +41,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
     let source = arguments.source.open(context)?;
     let domain = &arguments.domain;
     let server = &AdminConnection::new(context.client()?.clone());
-    let lease = match arguments.dry_run {
-        true => None,
-        false => Some(RestoreLease::acquire(server, &|text| context.output.warn(text))?),
-    };
+    let lease = RestoreLease::for_command(server, context, arguments.dry_run)?;
     let terminal = Terminal::new(&source, context);
     let result = DirectoryState::salvage(&source, |directory| {
         let mut losses = Losses::default();

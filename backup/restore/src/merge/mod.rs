@@ -161,12 +161,7 @@ impl Merge<'_> {
     }
 
     fn lease(&self) -> Result<Option<RestoreLease>, RestoreError> {
-        match self.dry_run {
-            true => Ok(None),
-            false => {
-                RestoreLease::acquire(self.server, &|text| self.context.output.warn(text)).map(Some)
-            }
-        }
+        RestoreLease::for_command(self.server, self.context, self.dry_run)
     }
 
     fn with_restore(

@@ -40,7 +40,7 @@ pub struct ImportArguments {
     #[arg(long, value_name = "SOURCE", value_parser = Files::parse)]
     from: Files,
     /// Import under this folder; a single mbox file or the Maildir root goes into it instead of INBOX
-    #[arg(long = "into-mailbox", value_name = "MAILBOX", value_parser = names::parse_parent)]
+    #[arg(long = "into-mailbox", value_name = "MAILBOX", value_parser = mailrook_migrate_mailbox::parse_new_parent)]
     into: Option<MailboxName>,
     /// Also import into existing folders that are shared more widely than their source
     #[arg(long)]

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use mailrook_migrate_formats::{Label, Levels, Problem, Source};
 use mailrook_migrate_mailbox::{
-    FolderList, ForeignFolder, MappedFolder, NameEncoding, NamespaceLayout, check_new_parent,
-    map_folders, parse_shared_name,
+    FolderList, ForeignFolder, MappedFolder, NameEncoding, NamespaceLayout, map_folders,
+    parse_shared_name,
 };
 use mailrook_types::{MailboxName, SpecialUse};
 
@@ -105,13 +105,6 @@ impl Names {
         let parent = parent.map(|level| level.as_bytes().to_vec());
         ForeignFolder { levels: parent.chain(levels.iter().cloned()).collect(), special_use: None }
     }
-}
-
-/// Parses the name of the folder below which the import creates others.
-pub(super) fn parse_parent(text: &str) -> Result<MailboxName, String> {
-    let name = MailboxName::parse(text).map_err(|error| error.to_string())?;
-    check_new_parent(&name, None).map_err(|why| why.to_string())?;
-    Ok(name)
 }
 
 /// Returns the name of another user's folder, which the import neither creates nor renames.
