@@ -47,9 +47,7 @@ impl LastMove {
 
     /// True if the shard served the account.
     pub(super) fn is_served(self) -> bool {
-        self.0.is_none_or(|progress| {
-            matches!(progress.stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
-        })
+        self.0.is_none_or(|progress| progress.stage.is_served())
     }
 
     /// True if the shard had received all of the account, but did not serve it.

@@ -48,18 +48,17 @@ async fn gmail_reports_ids_labels_and_their_changes() {
     assert_eq!(messages[0].body.as_deref(), Some(BODY));
     assert_eq!(messages[1].gmail_labels, Some(Vec::new()));
 
-    let inbox = vec![b"\\Inbox".to_vec()];
-    client.store_labels(&uids("2"), StoreMode::Add, &inbox).await.unwrap();
+    client.store(&uids("2"), StoreMode::Add, &["\\Answered".to_owned()]).await.unwrap();
     let changed_since = before.highest_modseq;
     let items = FetchItems { changed_since, ..FetchItems::FLAGS };
     let changed = client.fetch_all(&all_uids(), items).await.unwrap();
-    assert_eq!((changed.len(), &changed[0].gmail_labels), (1, &Some(inbox)));
+    assert_eq!((changed.len(), &changed[0].gmail_labels), (1, &Some(Vec::new())));
     assert!(changed[0].modseq > changed_since);
 
     client.select(b"INBOX").await.unwrap();
     client.expunge(&uids("1")).await.unwrap();
     let count = |folder| gmail.account(USER, |account| account.contents(folder).len());
-    assert_eq!((count("INBOX"), count("\\All")), (1, 2));
+    assert_eq!((count("INBOX"), count("\\All")), (0, 2));
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError};
-use mailrook_mailbox::{LoadedChunk, load_body_range};
+use mailrook_mailbox::{LoadedChunk, has_cold_parts, load_body_range};
 use mailrook_store_api::{BodyPrefetcher, TierWait, decode_body_range};
 use mailrook_types::{AccountId, ShardId};
 use tokio::{
@@ -34,7 +34,7 @@ use self::disk_slots::{AccountSlots, ReadTimer};
 use crate::{
     StoreClient,
     body_reads::BodyRange,
-    group_client::cold_reads::{fill_cold_parts, has_cold_parts},
+    group_client::cold_reads::fill_cold_parts,
     read_offload::{start, with_follower_timeout},
 };
 

@@ -5,16 +5,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use mailrook_kv::{KvError, ReadView};
-use mailrook_mailbox::{LoadedChunk, ShardAnswer, load_body_range, shard_query};
+use mailrook_mailbox::{LoadedChunk, ShardAnswer, has_cold_parts, load_body_range, shard_query};
 use mailrook_store_api::{BODY_READ_MAX, StoreError, TierWait, decode_body_range};
 use mailrook_types::{AccountId, BlobHash, ShardId};
 
 use crate::{
     StoreClient,
-    group_client::{
-        answer_shard_query,
-        cold_reads::{fill_cold_parts, has_cold_parts},
-    },
+    group_client::{answer_shard_query, cold_reads::fill_cold_parts},
     wire::{self, StoreRequestKind},
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
+use mailrook_mailbox::shard_query;
 use mailrook_pacing::Backoff;
 use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
@@ -80,7 +80,8 @@ impl StoreClient {
             };
             let call = shard_query::account_move_progress(account);
             asked = Some(shard);
-            if is_served(self.inner.groups.read_shard(shard, &call).await?) {
+            let progress = self.inner.groups.read_shard(shard, &call).await?;
+            if progress.is_none_or(|progress| progress.stage.is_served()) {
                 return Ok(());
             }
         }
@@ -93,10 +94,4 @@ impl StoreClient {
             stall: None,
         }
     }
-}
-
-fn is_served(progress: Option<AccountMoveProgress>) -> bool {
-    progress.is_none_or(|progress| {
-        matches!(progress.stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
-    })
 }

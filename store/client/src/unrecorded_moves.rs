@@ -42,7 +42,7 @@ impl StoreClient {
         let record = groups.read_meta(&call).await?;
         let is_there = record.is_some_and(|record| record.shard == shard);
         let progress = self.progress(account, shard).await?;
-        let progress = progress.filter(|progress| !is_served(progress.stage));
+        let progress = progress.filter(|progress| !progress.stage.is_served());
         let (Some(progress), true) = (progress, is_there) else {
             return Ok(None);
         };
@@ -82,7 +82,7 @@ impl StoreClient {
             // A recovered source shard may still be copying for a move that has finished.
             let is_finished = progress.stage == AccountMoveStage::Served;
             let found = Some((progress.token.move_id, is_finished, other));
-            if is_served(progress.stage) {
+            if progress.stage.is_served() {
                 serves = serves.max(found);
             } else if matches!(progress.stage, AccountMoveStage::Fenced(_)) {
                 fenced = fenced.max(found);
@@ -116,8 +116,4 @@ impl StoreClient {
 
 fn is_under_way(of: Option<&AccountMove>) -> bool {
     of.is_some_and(|of| !of.state.is_over())
-}
-
-fn is_served(stage: AccountMoveStage) -> bool {
-    matches!(stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
 }

@@ -38,7 +38,7 @@ impl AccountMoveRecord {
 
     /// True if the account is served by this shard.
     pub(crate) fn is_served(self) -> bool {
-        matches!(self.stage(), AccountMoveStage::Copying(_) | AccountMoveStage::Served)
+        self.stage().is_served()
     }
 
     /// True if this shard may hold only part of the account's data.

@@ -75,7 +75,9 @@ pub use mailrook_shard::*;
 pub use outline::read_outline;
 pub use part::{AttachmentUsage, PART_KEYS, attachment_usage, mark_part_lost};
 pub use purge::{finish_purges, mailboxes_awaiting_purge};
-pub use query_handler::{NoOpCheck, answered_version, execute_query, mailbox_version};
+pub use query_handler::{
+    NoOpCheck, answered_version, execute_query, has_cold_parts, mailbox_version,
+};
 pub use queue::edit::kept_original_body;
 pub use replay::{
     AccountReplay, account_keys, begin_partial_replay, is_cleanup_key, queue_keys, single_chunk_key,

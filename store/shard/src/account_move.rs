@@ -189,3 +189,10 @@ pub enum AccountMoveStage {
     /// The account is on another shard.
     Gone,
 }
+
+impl AccountMoveStage {
+    /// True if the shard serves the account at this stage.
+    pub fn is_served(self) -> bool {
+        matches!(self, Self::Served | Self::Copying(_))
+    }
+}

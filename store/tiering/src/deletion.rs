@@ -4,11 +4,12 @@ use mailrook_mailbox::{
     ColdCommand,
     cold::{PackState, find_pack},
 };
+use mailrook_types::millis;
 
 use crate::{
     Interruption,
     inventory::Inventory,
-    round::{BATCH_PACKS_MAX, Round, Timer, millis},
+    round::{BATCH_PACKS_MAX, Round, Timer},
 };
 
 /// Time after a check in which deletions start. The rest of its minute is left for the request.

@@ -4,7 +4,6 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     ops::{ControlFlow, Range},
-    time::Duration,
 };
 
 use mailrook_cold::{TierError, read_parts};
@@ -13,6 +12,7 @@ use mailrook_mailbox::{
     ColdCommand, PackId,
     cold::{StoredPart, visit_parts},
 };
+use mailrook_types::millis;
 
 use crate::{Interruption, TierHost, TierPolicy};
 
@@ -139,8 +139,4 @@ impl From<TierError> for Interruption {
     fn from(error: TierError) -> Interruption {
         Interruption::Failed(error.to_string())
     }
-}
-
-pub(crate) fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

@@ -7,13 +7,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_mailbox::cold::{StoredPart, body_parts};
-use mailrook_types::BlobHash;
+use mailrook_types::{BlobHash, millis};
 
 use crate::{
     Interruption,
     packing::{NewPack, PackSize},
     pins::{Pins, text_digests},
-    round::{Round, Timer, millis},
+    round::{Round, Timer},
     walk::{Message, MessageWalk, unless_damaged},
 };
 

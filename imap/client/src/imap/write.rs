@@ -108,23 +108,6 @@ impl ImapClient {
         self.run_on_set(uids, command).await.map(drop)
     }
 
-    /// Changes the Gmail labels of messages in the selected mailbox.
-    pub async fn store_labels(
-        &mut self,
-        uids: &UidSet,
-        mode: StoreMode,
-        labels: &[Vec<u8>],
-    ) -> Result<()> {
-        let command = |set: &str| {
-            let mut command = Command::new(&format!("UID STORE {set} {}X-GM-LABELS (", sign(mode)));
-            for (index, label) in labels.iter().enumerate() {
-                command = command.raw(if index == 0 { "" } else { " " }).string(label);
-            }
-            command.raw(")")
-        };
-        self.run_on_set(uids, command).await.map(drop)
-    }
-
     /// Copies messages of the selected mailbox. Returns the new UIDs if the server reports them.
     pub async fn copy(&mut self, uids: &UidSet, to: &[u8]) -> Result<Option<CopyUid>> {
         let command = |set: &str| Command::new("UID COPY ").raw(set).argument(to);

@@ -8,10 +8,6 @@ use mailrook_types::AccountId;
 
 use super::GroupClient;
 
-pub(crate) fn has_cold_parts(chunks: &[LoadedChunk]) -> bool {
-    chunks.iter().any(|chunk| !chunk.cold.is_empty())
-}
-
 /// Reads the cold parts of an account's chunks into them.
 pub(crate) async fn fill_cold_parts(
     cold: &ColdReader,

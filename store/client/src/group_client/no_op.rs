@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::FutureExt;
 use mailrook_cluster::{ConsensusGroup, GroupError};
-use mailrook_kv::{ANSWER_BYTES_MAX, decode, encode};
+use mailrook_kv::{decode, encode};
 use mailrook_mailbox::{
     AccountOperation, AccountOperationReply, NoOpCheck, ShardAnswer, ShardQuery,
 };
@@ -118,12 +118,8 @@ impl GroupClient {
         let Some(reply) = request.reply_after(barrier, group).await? else {
             return Ok(encode::<NoOpReply>(&None).into());
         };
-        let answers = self.read_back(group, &request.readback).await;
-        let encoded = encode::<NoOpReply>(&Some((reply.clone(), answers)));
-        Ok(match encoded.len() <= ANSWER_BYTES_MAX {
-            true => encoded.into(),
-            false => encode::<NoOpReply>(&Some((reply, Vec::new()))).into(),
-        })
+        let answers = self.read_back(group, &request.readback, &reply).await;
+        Ok(encode::<NoOpReply>(&Some((reply, answers))).into())
     }
 }
 

@@ -9,10 +9,11 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::FutureExt;
 use mailrook_cluster::ConsensusGroup;
-use mailrook_kv::{ANSWER_BYTES_MAX, decode, encode};
+use mailrook_kv::{ANSWER_BYTES_MAX, decode, encode, encoded_len};
 use mailrook_mailbox::{ShardAnswer, ShardCommandCall, ShardQuery, ShardReply, execute_query};
 use mailrook_store_api::{Readback, StoreError};
 use mailrook_types::ShardId;
+use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{AttemptError, CallEffect, GroupClient, internal};
@@ -62,20 +63,16 @@ impl GroupClient {
     ) -> Result<Bytes, GroupFailure> {
         let (command, queries) = decode::<ReadbackRequest>(body).map_err(GroupFailure::internal)?;
         let reply = group.propose(command.into()).await?.to_vec();
-        let mut reply: ReadbackReply = (reply, self.read_back(group, &queries).await);
-        let encoded = encode(&reply);
-        if encoded.len() <= ANSWER_BYTES_MAX {
-            return Ok(encoded.into());
-        }
-        reply.1.clear();
-        Ok(encode(&reply).into())
+        let answers = self.read_back(group, &queries, &reply).await;
+        Ok(encode::<ReadbackReply>(&(reply, answers)).into())
     }
 
-    /// Answers all queries, or none if one fails or they are slow.
+    /// Answers all queries, or none if one fails, they are slow, or they do not fit beside `reply`.
     pub(super) async fn read_back(
         &self,
         group: &Arc<dyn ConsensusGroup>,
         queries: &[ShardQuery],
+        reply: &(impl Serialize + Sync),
     ) -> Vec<ShardAnswer> {
         let read = async {
             let mut answers = Vec::new();
@@ -85,7 +82,8 @@ impl GroupClient {
             }
             Some(answers)
         };
-        timeout(READ_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
+        let answers = timeout(READ_TIMEOUT, read).await.ok().flatten();
+        answers.filter(|all| encoded_len(&(reply, all)) < ANSWER_BYTES_MAX).unwrap_or_default()
     }
 
     async fn propose_and_read(

@@ -13,7 +13,7 @@ use super::{
     leader_reports::{self, LeaderReport},
 };
 use crate::group::raft::{
-    TableCondition, catch_up,
+    RaftGroup, TableCondition, catch_up,
     wire::{self, RaftRequest, RaftResponse},
 };
 
@@ -33,6 +33,12 @@ impl Node {
     pub fn bulk_handler(&self) -> Arc<dyn NodeRequestHandler> {
         Arc::new(SnapshotRequestHandler(Arc::downgrade(&self.inner)))
     }
+}
+
+/// Finds the group of a stream. A stream may last for hours, so it must not keep the node open.
+fn stream_group(node: &Weak<NodeInner>, request: Bytes) -> Option<Arc<RaftGroup>> {
+    let (shard, _) = wire::split_shard(request).ok()?;
+    node.upgrade()?.group(shard)
 }
 
 impl NodeRequestHandler for ConsensusRequestHandler {
@@ -89,14 +95,8 @@ impl NodeRequestHandler for ConsensusRequestHandler {
         request: Bytes,
         stream: NodeChannel,
     ) -> BoxFuture<'static, ()> {
-        let inner = self.0.upgrade();
+        let group = stream_group(&self.0, request);
         async move {
-            let (Some(inner), Ok((shard, _))) = (inner, wire::split_shard(request)) else {
-                return;
-            };
-            let group = inner.group(shard);
-            // The stream may last for the leader's entire term, and must not keep the node open.
-            drop(inner);
             if let Some(group) = group {
                 group.receive_entries(from, stream).await;
             }
@@ -124,14 +124,8 @@ impl NodeRequestHandler for SnapshotRequestHandler {
         request: Bytes,
         stream: NodeChannel,
     ) -> BoxFuture<'static, ()> {
-        let inner = self.0.upgrade();
+        let group = stream_group(&self.0, request);
         async move {
-            let (Some(inner), Ok((shard, _))) = (inner, wire::split_shard(request)) else {
-                return;
-            };
-            let group = inner.group(shard);
-            // A transfer may take hours, and must not keep the node open.
-            drop(inner);
             if let Some(group) = group {
                 group.receive_differences(from, stream).await;
             }

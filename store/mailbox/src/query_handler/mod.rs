@@ -56,7 +56,8 @@ fn chunks_answer(chunks: Vec<LoadedChunk>) -> ShardAnswer {
     }
 }
 
-fn has_cold_parts(chunks: &[LoadedChunk]) -> bool {
+/// True if a chunk has parts that are still to be read from the cold tier.
+pub fn has_cold_parts(chunks: &[LoadedChunk]) -> bool {
     chunks.iter().any(|chunk| !chunk.cold.is_empty())
 }
 

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use mailrook_cold::{PackStore, TierError, check_header};
 use mailrook_kv::{MemorySnapshot, ReadView};
 use mailrook_mailbox::{ColdCommand, PackId, cold::PackState};
-use mailrook_types::ShardId;
+use mailrook_types::{ShardId, millis};
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt;
 
 use super::world::{World, parts};
-use crate::{Interruption, TierHost, round::millis};
+use crate::{Interruption, TierHost};
 
 const CLUSTER: u32 = 7;
 

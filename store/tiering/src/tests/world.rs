@@ -24,10 +24,11 @@ use mailrook_mailbox::{
 use mailrook_store_api::{PreparedMessage, decode_body_range};
 use mailrook_types::{
     AccountId, BlobHash, Flags, MailboxId, OperationId, StoreClientId, Timestamp, Uid, UidSet,
+    millis,
 };
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
-use crate::{ShardTiering, TierPolicy, round::millis};
+use crate::{ShardTiering, TierPolicy};
 
 pub(super) const DAY_MS: i64 = 86_400_000;
 pub(super) const ACCOUNTS: usize = 3;

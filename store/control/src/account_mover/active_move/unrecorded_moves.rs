@@ -17,10 +17,6 @@ use mailrook_types::ShardId;
 
 use super::{ActiveMove, MoveInterruption};
 
-fn is_served(stage: AccountMoveStage) -> bool {
-    matches!(stage, AccountMoveStage::Served | AccountMoveStage::Copying(_))
-}
-
 /// Returns the newest full copy of the account. Recovered shards can hold older ones at any stage.
 fn newest_copy(all: &[(ShardId, AccountMoveProgress)]) -> Option<(ShardId, AccountMoveProgress)> {
     let rank = |stage: AccountMoveStage| match stage {
@@ -56,7 +52,7 @@ impl ActiveMove<'_> {
         &mut self,
         stage: AccountMoveStage,
     ) -> Result<bool, MoveInterruption> {
-        match is_served(stage) {
+        match stage.is_served() {
             true => Ok(true),
             false => self.adopt_current_shard().await.map(|()| false),
         }
@@ -101,7 +97,7 @@ impl ActiveMove<'_> {
         };
         if holder == self.account_move.from
             || !self.is_from_unrecorded_move(&lost)
-            || is_served(lost.stage)
+            || lost.stage.is_served()
         {
             return Ok(());
         }
@@ -198,7 +194,7 @@ impl ActiveMove<'_> {
         let all = self.progress_by_shard().await?;
         Ok(newest_copy(&all)
             .filter(|(shard, progress)| {
-                *shard != self.account_move.from && is_served(progress.stage)
+                *shard != self.account_move.from && progress.stage.is_served()
             })
             .map(|(shard, _)| shard))
     }
