@@ -50,7 +50,7 @@ fn self_signed(host: &Domain) -> Result<CertificatePem, rcgen::Error> {
     let mut parameters = CertificateParams::new([host.to_string()])?;
     let issuer = format!("{SELF_MADE_ISSUER}{host}");
     (parameters.distinguished_name).push(DnType::CommonName, issuer);
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     Ok(CertificatePem {
         chain: parameters.self_signed(&key)?.pem().into_bytes(),
         key: key.serialize_pem().into_bytes(),

@@ -103,7 +103,7 @@ fn make(
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     (authority.not_before, authority.not_after) = (not_before, not_after);
-    let authority_key = KeyPair::generate()?;
+    let authority_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let authority_certificate = authority.self_signed(&authority_key)?;
 
     let names: Vec<String> = subject.names.iter().map(|name| (*name).to_owned()).collect();
@@ -116,7 +116,7 @@ fn make(
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     server.use_authority_key_identifier_extension = true;
     (server.not_before, server.not_after) = (not_before, not_after);
-    let server_key = KeyPair::generate()?;
+    let server_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let issuer = Issuer::new(authority, authority_key);
     let server_certificate = server.signed_by(&server_key, &issuer)?;
 

@@ -51,7 +51,7 @@ pub struct NodePrivateKey {
 impl NodePrivateKey {
     /// Generates a new key.
     pub fn generate() -> Result<NodePrivateKey, ClusterCertificateError> {
-        let pair = KeyPair::generate().map_err(creation_error)?;
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(creation_error)?;
         Ok(NodePrivateKey { pair })
     }
 

@@ -22,7 +22,8 @@ impl ServerCertificate {
     /// Makes a certificate in this folder.
     pub fn make(folder: &Path) -> io::Result<Self> {
         let made = Self { chain: folder.join("server.pem"), key: folder.join("server.key") };
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         let mut params =
             CertificateParams::new(NAMES.map(String::from)).map_err(io::Error::other)?;
         params.distinguished_name.push(DnType::CommonName, NAMES[0]);

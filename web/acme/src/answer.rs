@@ -38,7 +38,7 @@ pub(crate) async fn tls_answer(
 fn challenge_certificate(name: &str, digest: [u8; 32]) -> Result<CertificatePem, rcgen::Error> {
     let mut parameters = CertificateParams::new([name.to_owned()])?;
     parameters.custom_extensions.push(CustomExtension::new_acme_identifier(&digest));
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     Ok(CertificatePem {
         chain: parameters.self_signed(&key)?.pem().into_bytes(),
         key: key.serialize_pem().into_bytes(),

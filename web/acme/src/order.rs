@@ -307,7 +307,7 @@ impl OrderClient<'_> {
         let reused = old_key.filter(|key| reuse_key && KeyPair::from_pem(key).is_ok());
         let key = match self.request.required_key.or(reused) {
             Some(key) => key.clone(),
-            None => KeyPair::generate()
+            None => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
                 .map_err(|error| OrderError::new(error.to_string()))?
                 .serialize_pem(),
         };

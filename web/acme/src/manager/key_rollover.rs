@@ -66,7 +66,9 @@ impl CertificateManager {
         if !replaces_key {
             return Ok(OrderKey::Any);
         }
-        let key = KeyPair::generate().map_err(state_error)?.serialize_pem();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(state_error)?
+            .serialize_pem();
         let check = self.check_tlsa(names, &key).await?;
         let can_wait =
             (names.iter()).all(|name| self.host.file_time_left(name) > Some(FILE_TIME_LEFT_MIN));

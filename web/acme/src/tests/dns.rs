@@ -106,7 +106,7 @@ impl Site {
 
     /// Gives the node a file that expires in this year, and publishes its TLSA record.
     async fn pin_file(&self, node: &Node, year: i32) {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut parameters = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
         parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
         let file = CertificatePem {

@@ -202,7 +202,7 @@ fn self_made() -> CertificatePem {
     let mut parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
     let issuer = format!("{SELF_MADE_ISSUER}localhost");
     (parameters.distinguished_name).push(rcgen::DnType::CommonName, issuer);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     CertificatePem {
         chain: parameters.self_signed(&key).unwrap().pem().into_bytes(),
         key: key.serialize_pem().into_bytes(),

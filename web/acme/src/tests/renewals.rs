@@ -231,7 +231,7 @@ async fn an_order_that_the_ca_has_forgotten_is_replaced_in_the_same_attempt() {
         directory: ca.directory.clone(),
         url: mock.directory.replace("/dir", "/lost"),
         names: vec![HOST.to_owned()],
-        key: KeyPair::generate().unwrap().serialize_pem(),
+        key: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem(),
         renewal_request: None,
     };
     let key = format!("{}{HOST}", record::ORDER);
