@@ -164,6 +164,7 @@ pub(crate) async fn deliver(
     let rcpts = transaction.recipients.len();
     let verdict = try_deliver(context, filter, sequence, transaction, confirmed)
         .await
+        .map_err(|refusal| filter.soften_denial(refusal))
         .unwrap_or_else(|refusal| DeliveryReplies::replies_only(vec![refusal; rcpts]));
     let is_taken = verdict.replies.iter().any(|reply| !reply.code.is_failure());
     if let (Some(user), Some(outgoing), true) = (context.user, &context.shared.outgoing, is_taken) {

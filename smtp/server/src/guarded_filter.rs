@@ -20,7 +20,7 @@ use mailrook_hooks::smtp_filter::{
     SmtpConnectionInfo, SmtpFilter,
 };
 use mailrook_mailauth::remove_fields;
-use mailrook_smtp_proto::{MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
+use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -290,6 +290,15 @@ impl GuardedFilterSession {
         };
         self.shared.forwarders.record_filtered_loopback(ip);
         if reply.code.is_temporary() { reply } else { SmtpReply { code, ..reply } }
+    }
+
+    /// Defers an unlisted loopback client's message that policy denies, as forwarding and rules do
+    /// for an unauthenticated sender.
+    pub(crate) fn soften_denial(&self, reply: SmtpReply) -> SmtpReply {
+        match reply.enhanced == Some(EnhancedCode::NOT_AUTHORISED) {
+            true => self.defer_if_loopback(reply, ReplyCode::LocalError451),
+            false => reply,
+        }
     }
 
     /// Defers what the verdict on an unlisted loopback client's message would reject.

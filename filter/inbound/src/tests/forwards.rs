@@ -40,6 +40,10 @@ const SECOND: &str = "away@second.test";
 /// Address of our host, as the next system sees it.
 const OURS: &str = "203.0.113.25";
 
+/// Client table that trusts IPv4 loopback, and leaves IPv6 loopback unlisted.
+const TRUSTED_LOOPBACK: &str = "[[smtp_client]]\npreset = 'gateway'\nnetworks = ['127.0.0.1']\n\
+                                hooks = false\ngateway = false\nsenders_authenticated = true";
+
 static KEYS: LazyLock<[DomainDkimKeys; 2]> = LazyLock::new(|| {
     let keys = [("example.test", DkimAlgorithm::Rsa), ("good.test", DkimAlgorithm::Rsa)];
     keys.map(|(domain, algorithm)| {
@@ -344,7 +348,8 @@ async fn passed_on(
 
 #[tokio::test]
 async fn no_stranger_becomes_our_boss_by_passing_through() {
-    let rig = rig().await;
+    let mut rig = rig().await;
+    rig.clients = TRUSTED_LOOPBACK.into();
     let front = rig.front_with(only_names);
     let (boss, stranger) = ("boss@example.test", "a@good.test");
     let ours = format!("{OURS}:1234");
@@ -379,12 +384,14 @@ async fn nor_does_anybody_send_from_our_boss() {
 
 #[tokio::test]
 async fn whom_nobody_judged_nobody_vouches_for() {
-    let rig = rig().await;
+    let mut rig = rig().await;
+    rig.clients = TRUSTED_LOOPBACK.into();
     let front = rig.front_with(|settings| settings.enabled = false);
     let (boss, stranger) = ("boss@example.test", "a@good.test");
     for (client, from, found) in [
         (GOOD, stranger, "<a@good.test> dmarc=fail"),
         (GOOD, boss, "550 5.7.1"),
+        ("[::1]:1234", boss, "451 4.7.1"),
         ("127.0.0.1:1234", boss, "<boss@example.test> dmarc=pass"),
     ] {
         let said = as_boss(&rig, &front, client, from, AWAY).await;

@@ -350,6 +350,15 @@ async fn an_unproven_member_reaches_nobody_behind_the_alias() {
 }
 
 #[tokio::test]
+async fn unproven_member_behind_an_unlisted_loopback_client_is_deferred() {
+    let rig = Rig::trusting().await;
+    restrict_to_members(&rig, AWAY).await;
+    let mut gateway = rig.connect_to(rig.endpoint(SmtpServiceKind::Mx), "127.0.0.1:1");
+    gateway.hello().await;
+    offer(&mut gateway, "x@elsewhere.test", &[AWAY], "451 4.7.1").await;
+}
+
+#[tokio::test]
 async fn a_redirect_reaches_a_restricted_alias_only_for_a_member() {
     let rig = Rig::open().await;
     let alias = "staff@example.test";
