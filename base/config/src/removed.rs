@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use mailrook_net::IpNetwork;
 use mailrook_types::AddressPattern;
 use toml::Value;
 
@@ -83,12 +84,15 @@ impl Translation {
     }
 
     fn read(root: &TableReader<'_, '_>) -> Translation {
-        let trusted = root.table("filter").get("trusted", networks).unwrap_or_default();
+        let trusted = root.table("filter").get("trusted", networks);
+        // A listed client keeps the exemption that the former default gave it.
+        let loopback = IpNetwork::loopback().map(NetworkSetting);
+        let exempt = trusted.as_deref().unwrap_or(&loopback);
         let (submission, mut clients) = (root.table("submission"), Vec::new());
         for (relay, _) in root.tables("relay") {
-            clients.extend(relay_entries(&relay, &trusted));
+            clients.extend(relay_entries(&relay, exempt));
         }
-        clients.push(SmtpClientConfig::unfiltered(trusted));
+        clients.push(SmtpClientConfig::unfiltered(trusted.unwrap_or_default()));
         clients.retain(|entry| !entry.networks.is_empty());
         if read_key(&submission, "authors", &choice(AUTHORS)) == Some(true) {
             clients.push(SmtpClientConfig {

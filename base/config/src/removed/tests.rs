@@ -92,6 +92,16 @@ fn no_client_is_trusted_by_default_or_after_an_unset() {
 }
 
 #[test]
+fn relay_client_on_loopback_keeps_its_filtering() {
+    let relay = RELAY.replace("10.1.0.0/16", "127.0.0.1");
+    for (trusted, is_filtered) in [("", false), ("[filter]\ntrusted = []", true)] {
+        let config = load(NODE, None, &stored(&format!("{relay}{trusted}"))).unwrap();
+        let filtered = Vec::from_iter(config.smtp_client.iter().map(SmtpClientConfig::spam_filter));
+        assert_eq!(filtered, [is_filtered]);
+    }
+}
+
+#[test]
 fn stored_limits_and_hooks_keep_their_meaning() {
     let site = stored(
         "[submission]\nmessages_per_hour = 3\n\
