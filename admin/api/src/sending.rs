@@ -199,7 +199,7 @@ pub enum LimitChange {
 pub struct LimitInfo {
     /// Limit for each account; `None` if unlimited.
     pub per_hour: Option<u64>,
-    /// Origin of the limit: `account`, `domain`, `site`, `configuration` or `default`.
+    /// Origin of the limit: `account`, `domain`, `site`, `default`, or the name of a site setting.
     pub set_by: String,
     /// Cluster-wide usage in the current hour; set only for the limits of an account.
     pub count: Option<u64>,

@@ -183,10 +183,18 @@ pub(crate) fn describe_client_table(
         all.merge(own);
         Translation::of(&all).apply(&mut config);
         let tables = Vec::from_iter(config.smtp_client.iter().map(SmtpClientConfig::to_toml));
+        let place = match site.get("smtp_client") {
+            Some(_) => {
+                "Either store them for all nodes with `mailrook config set --file`, and leave none \
+                 in this file; or put them in this file, and add \"smtp_client\" to cluster.may_differ"
+            }
+            None => {
+                "Put them in this file. If the cluster stores smtp_client, run `mailrook config \
+                 check` while the server runs, so that they include its entries"
+            }
+        };
         advice.push(format!(
-            "to keep all rights, make the following this file's only [[smtp_client]] tables. They \
-             override the stored ones, which `mailrook config check` includes while the server \
-             runs.\n\n{}",
+            "to keep all rights, this node needs exactly these [[smtp_client]] tables. {place}.\n\n{}",
             tables.join("\n").trim_end()
         ));
     }
@@ -215,6 +223,18 @@ impl SiteSettings {
                 names.join(" ")
             )
         })
+    }
+
+    /// Describes the removed settings that are in force.
+    pub fn removed_in_force(&self) -> Vec<String> {
+        let limits = LIMIT_SETTINGS.into_iter().filter_map(|name| {
+            let value = self.get(name)?;
+            Some(format!(
+                "the cluster also stores {name} = {value}, which applies unless `mailrook sending \
+                 limits` sets that limit, until you run `mailrook config unset {name}`"
+            ))
+        });
+        self.translation_note().into_iter().chain(limits).collect()
     }
 
     /// Empties a `filter.trusted` that `old` stores, instead of unsetting it: without a value, a

@@ -25,7 +25,7 @@ pub fn annotate_origins(
         text.insert_str(end, &format!("  # {origin}"));
         origins.insert(name, origin.to_owned());
     }
-    if let Some(note) = site.translation_note() {
+    for note in site.removed_in_force() {
         text.insert_str(0, &format!("# {note}\n"));
     }
     (text, origins)

@@ -123,16 +123,18 @@ impl RequestHandler {
     ) -> LimitInfo {
         let configured = self.host.configured_sending_limits();
         let default = SendingLimits::default();
-        let origin = |is_default: bool| if is_default { "default" } else { "configuration" };
+        let origin = |is_default: bool, key: &'static str| if is_default { "default" } else { key };
         let (per_hour, set_by) = match (index.find(limit, account, domain), limit) {
             (Some((value, PolicySubject::Account(_))), _) => (Some(value), "account"),
             (Some((value, PolicySubject::Domain(_))), _) => (Some(value), "domain"),
             (Some((value, _)), _) => (Some(value), "site"),
             (None, SendingLimit::Messages) => {
-                (configured.messages, origin(configured.messages == default.messages))
+                let is_default = configured.messages == default.messages;
+                (configured.messages, origin(is_default, "submission.messages_per_hour"))
             }
             (None, SendingLimit::Recipients) => {
-                (configured.recipients, origin(configured.recipients == default.recipients))
+                let is_default = configured.recipients == default.recipients;
+                (configured.recipients, origin(is_default, "submission.recipients_per_hour"))
             }
             (None, _) => (None, "default"),
         };

@@ -64,7 +64,13 @@ fn client_table_is_the_same_wherever_its_settings_are() {
         assert!(site.check().is_ok() && site.unknown().is_empty());
         let config = load(&format!("{NODE}{}", part(1)), None, &site).unwrap_or_else(|error| {
             let (_, proposed) = error.split_once("\n\n").unwrap();
-            load(&format!("{NODE}{proposed}"), None, &site).unwrap()
+            assert_eq!(error.contains("may_differ"), site.get("smtp_client").is_some(), "{error}");
+            let mut for_all = site.clone();
+            for_all.merge(SiteSettings::parse_toml(proposed).unwrap());
+            let own = format!("{NODE}[cluster]\nmay_differ = ['smtp_client']\n{proposed}");
+            let config = load(&own, None, &site).unwrap();
+            assert_eq!(load(NODE, None, &for_all).unwrap().smtp_client, config.smtp_client);
+            config
         });
         assert_eq!(config.smtp_client, SmtpClientConfig::parse_all(CLIENT_TABLE).unwrap());
         assert_shown_whole(&config);
@@ -109,6 +115,7 @@ fn stored_limits_and_hooks_keep_their_meaning() {
     );
     let Config { submission, hook, .. } = load(NODE, None, &site).unwrap();
     assert_eq!((submission.messages_per_hour, submission.recipients_per_hour), (3, 10_000));
+    assert!(site.removed_in_force()[0].contains("submission.messages_per_hour = 3"));
     assert_eq!(hook[0].applies_to, [HookMailSource::Lmtp]);
 }
 
