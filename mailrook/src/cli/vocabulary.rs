@@ -73,6 +73,7 @@ fn unknown_commands_and_options_get_a_suggestion() {
         ("vip config keepalived 192.0.2.10", "'mailrook cluster vip config'"),
         ("bayes forget a@x.test", "use '--account ADDRESS'"),
         ("queue list --to b@x.test", "did you mean '--recipient'?"),
+        ("bayes train --junk x", "did you mean '--spam'?"),
         ("add user a@x.test", "'mailrook account add'"),
         ("user info a@x.test", "'mailrook account show'"),
         ("domain lockout a@x.test", "'mailrook account lockout'"),

@@ -72,6 +72,8 @@ const SIMILAR_OPTIONS: &[(&str, &[&str])] = &[
     ("older-than", &["until", "before", "age"]),
     ("mailbox", &["folder", "m"]),
     ("site", &["global"]),
+    ("spam", &["junk"]),
+    ("ham", &["good", "not-spam"]),
     ("out", &["output", "o"]),
     ("yes", &["y", "force", "f"]),
     ("dry-run", &["n", "check"]),
