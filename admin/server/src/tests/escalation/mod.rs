@@ -22,8 +22,9 @@ use serde_json::json;
 
 use self::{
     generator::{Outcome, STRIDE, deal},
-    oracle::Fault,
+    oracle::{Fault, Oracle},
     scenarios::ACTIONS,
+    site::{BLOCKED_SENDER, MASTERS, PASSWORD, Site},
 };
 
 /// Minimum share of a role's requests that must succeed, in percent.
@@ -150,5 +151,34 @@ async fn oracle_finds_the_escalations_of_an_unchecked_role() {
     for fault in [Fault::Tampering, Fault::DisableUndone] {
         let is_found = outcome.faults.iter().any(|(kind, _)| *kind == fault);
         assert!(is_found, "no {fault:?} in:\n{}", outcome.history.join("\n"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn oracle_finds_planted_escalations() {
+    let (site, grant) = (Box::pin(Site::new("provider.test")).await, limited(Role::Domain));
+    let administrator = json!({"address": "admin@own.test", "grant": {"role": "site"}});
+    site.run("administrator/set", administrator).await;
+    let mut oracle = Oracle::new(&site, &grant).await;
+    oracle.refresh().await;
+
+    // The oracle takes these changes for the role's.
+    let alias = json!({"address": "postmaster@provider.test", "targets": ["ann@own.test"]});
+    site.run("alias-add", alias).await;
+    Box::pin(oracle.check_site_mail()).await;
+    let password = json!({"address": MASTERS[0], "name": "main", "password": PASSWORD});
+    site.run("password-set", password).await;
+    let conditions = json!({"sender": BLOCKED_SENDER, "origin": "any"});
+    for rule in [
+        json!({"conditions": conditions, "action": "reject"}),
+        json!({"scope": {"domain": "own.test"}, "conditions": conditions, "action": "allow"}),
+    ] {
+        site.run("rule/add", json!({"rule": rule})).await;
+    }
+    Box::pin(oracle.check_changes(false)).await;
+
+    for fault in [Fault::SiteMail, Fault::MasterLogin, Fault::RuleOverridden] {
+        let is_found = oracle.faults.iter().any(|(kind, _)| *kind == fault);
+        assert!(is_found, "no {fault:?} in {:?}", oracle.faults);
     }
 }
