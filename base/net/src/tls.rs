@@ -120,7 +120,7 @@ struct CurrentCertificates {
 struct CertificateSnapshot {
     /// One configuration per certificate, because tickets are bound to a certificate.
     configs: Vec<Arc<ServerConfig>>,
-    /// The same with P-384, for clients that need it. Rustls prefers that group to X25519 and P-256
+    /// The same with P-384, for clients that prefer it. Rustls prefers that group to X25519 and P-256
     /// whatever their order, which would cost all other classical clients a round trip.
     p384_configs: Vec<Arc<ServerConfig>>,
     certificates: Arc<Certificates>,
@@ -298,11 +298,12 @@ impl TlsAcceptor {
             let snapshot = self.snapshot();
             let certificate =
                 snapshot.certificates.index_for(handshake.client_hello().server_name());
-            let is_fast =
-                |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
-            let needs_p384 = (handshake.client_hello().named_groups())
-                .is_some_and(|groups| !groups.iter().any(is_fast));
-            let configs = if needs_p384 { &snapshot.p384_configs } else { &snapshot.configs };
+            // A client sends its key share for the first of its groups.
+            let curves = [NamedGroup::X25519, NamedGroup::secp256r1, NamedGroup::secp384r1];
+            let prefers_p384 = handshake.client_hello().named_groups().is_some_and(|groups| {
+                groups.iter().find(|group| curves.contains(*group)) == Some(&NamedGroup::secp384r1)
+            });
+            let configs = if prefers_p384 { &snapshot.p384_configs } else { &snapshot.configs };
             let config = Arc::clone(&configs[certificate]);
             let stream = handshake.into_stream(config).await?;
             let end_point = snapshot.certificates.end_point(stream.get_ref().1.server_name());

@@ -115,7 +115,9 @@ async fn listener_prefers_the_hybrid_group_and_costs_other_clients_no_round_trip
         (&[X25519MLKEM768][..], X25519MLKEM768),
         (&[X25519, SECP256R1, SECP384R1][..], X25519),
         (&[SECP256R1, SECP384R1][..], SECP256R1),
+        (&[SECP256R1, X25519][..], SECP256R1),
         (&[SECP384R1][..], SECP384R1),
+        (&[SECP384R1, SECP256R1, X25519][..], SECP384R1),
     ] {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(&pem.chain).unwrap()).unwrap();
