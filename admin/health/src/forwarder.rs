@@ -27,18 +27,30 @@ pub fn forwarder_problem(config: &Config, suspects: &[IpAddr]) -> Option<Finding
 }
 
 /// Reports a loopback client whose mail the filter has stopped, unless it is listed by now.
-pub fn loopback_client_problem(config: &Config, ip: IpAddr) -> Option<Finding> {
+/// `is_table_stored` is true if the cluster stores the client table, which a file would override.
+pub fn loopback_client_problem(
+    config: &Config,
+    ip: IpAddr,
+    is_table_stored: bool,
+) -> Option<Finding> {
     if is_listed(config, ip) {
         return None;
     }
     let found = format!(
         "Mail from the unlisted local client {ip} is filtered, and was deferred or marked as spam."
     );
+    let step = match is_table_stored {
+        true => {
+            "to a file with all the entries that `mailrook config show` prints, and run \
+                 `mailrook config set --file FILE`"
+        }
+        false => "to the configuration file, and run `mailrook reload`",
+    };
     let advice = format!(
         "If it is a mail gateway or an application, add the entry `[[smtp_client]]` \
-         `preset = \"gateway\"` `networks = [\"{ip}\"]`, and run `mailrook reload`. A proxy or \
-         tunnel must send the PROXY protocol instead. The warning ends after an hour without such \
-         mail."
+         `preset = \"gateway\"` `networks = [\"{ip}\"]` {step}. Its mail then skips the spam \
+         filter, unless you add `spam_filter = true`. A proxy or tunnel must send the PROXY \
+         protocol instead. The warning ends after an hour without such mail."
     );
     let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
@@ -89,6 +101,16 @@ fn is_listed(config: &Config, ip: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loopback_entry_goes_where_the_client_table_is() {
+        let text = "hostname = 'm.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n";
+        let config = Config::parse(text, std::path::Path::new("/m.toml")).unwrap();
+        for (is_stored, command) in [(false, "mailrook reload"), (true, "config set --file")] {
+            let problem = loopback_client_problem(&config, [127, 0, 0, 1].into(), is_stored);
+            assert!(problem.unwrap().advice.unwrap().contains(command));
+        }
+    }
 
     #[test]
     fn default_gateways_are_read_from_both_routing_tables() {

@@ -36,10 +36,10 @@ settings! {
             example(["hd=example.org"]);
         /// Claim with the user's permanent ID, to which accounts are
         /// [bound](../guides/accounts/single-sign-on.md#subject-binding). If set, every token must
-        /// have it, with the same value in ID tokens and access tokens. Required if both the
-        /// webmail and mail clients use the provider.
+        /// have it, with the same value in ID tokens and access tokens. If both the
+        /// webmail and mail clients use the provider, that holds for `sub` by default.
         subject_claim: Option<String>, single_line, agree(Clients),
-            default_is("`sub`, which access tokens may lack"), example("sub");
+            default_is("`sub`"), example("sub");
         /// Accepts tokens that look like ID tokens, which are normally refused. Dex needs this,
         /// because its access tokens are indistinguishable from ID tokens. Real ID tokens for the
         /// accepted audiences then work too, so use a client ID dedicated to mail clients as the
@@ -322,12 +322,10 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
         TokenVerificationConfig::Introspection(introspection)
     };
     let issuer = keys.issuer.clone()?;
-    let oauth = OauthConfig::from_keys(keys, issuer, source);
+    let mut oauth = OauthConfig::from_keys(keys, issuer, source);
+    // Otherwise the next owner of an address could log in by the kind of token that is still unbound.
     if oauth.webmail.is_some() && oauth.accepts_tokens() {
-        let why = "the webmail and mail clients must bind an account to the same user; set it to a \
-                   claim that is equal in all of a user's tokens, such as subject_claim = \"sub\", \
-                   or \"oid\" for Entra ID";
-        require(section, "subject_claim", why)?;
+        oauth.subject_claim = Some(oauth.subject_claim_name().to_owned());
     }
     Some(oauth)
 }
@@ -550,6 +548,14 @@ mod tests {
     }
 
     #[test]
+    fn both_kinds_of_token_share_a_subject_claim() {
+        let claim = |keys: &str| parse(&format!("{keys}\n{WEBMAIL}")).unwrap().subject_claim;
+        assert_eq!(claim(""), None);
+        assert_eq!(claim("audience = ['mail']").unwrap(), "sub");
+        assert_eq!(claim("audience = ['mail']\nsubject_claim = 'oid'").unwrap(), "oid");
+    }
+
+    #[test]
     fn required_claims_need_a_name_and_a_value() {
         let with = |entry: &str| parse(&format!("required_claims = [{entry:?}]\n{WEBMAIL}"));
         let oauth = with("groups = cn=mail").unwrap();
@@ -580,7 +586,6 @@ mod tests {
             ("[oauth.webmail]", "oauth.webmail.client_id is missing"),
             ("client_id = \"w\"", "move it to [oauth.webmail]"),
             (&format!("scope = \"mail\"\n{WEBMAIL}"), "oauth.audience is missing"),
-            (&format!("audience = [\"mail\"]\n{WEBMAIL}"), "oauth.subject_claim is missing"),
         ] {
             let problems = parse(tables).unwrap_err();
             assert!(problems.contains(said), "{problems}");

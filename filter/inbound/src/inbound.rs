@@ -346,6 +346,8 @@ impl InboundConnection {
         let report = &mut assessment.report;
         if !is_expected
             && !self.is_behind_gateway
+            // A local program may never retry.
+            && !self.address.is_loopback()
             && let Err(reply) = self.check_greylist(state, &evidence, message, report).await
         {
             return Err(assessment.reject(MessageVerdict::Refuse(reply), "greylisted"));

@@ -286,7 +286,7 @@ fn send_spam_from_loopback(cluster: &mut Cluster) {
         assert!(reply.starts_with(['2', '3']), "{command}: {reply}");
     }
     let reply = smtp.ask("Subject: no author, no date\r\n\r\nx\r\n.");
-    assert!(reply.starts_with("451 4.7.1") && reply.contains("spam"), "{reply}");
+    assert!(reply.starts_with("451 4.7.1") && reply.contains("deferred as spam"), "{reply}");
     let entry = r#"`[[smtp_client]]` `preset = "gateway"` `networks = ["127.0.0.1"]`"#;
     cluster.observer().until_status(entry);
 }

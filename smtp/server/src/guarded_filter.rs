@@ -289,7 +289,10 @@ impl GuardedFilterSession {
             return reply;
         };
         self.shared.forwarders.record_filtered_loopback(ip);
-        if reply.code.is_temporary() { reply } else { SmtpReply { code, ..reply } }
+        if reply.code.is_temporary() {
+            return reply;
+        }
+        SmtpReply { code, text: reply.text.replace("rejected", "deferred").into(), ..reply }
     }
 
     /// Defers an unlisted loopback client's message that policy denies, as forwarding and rules do

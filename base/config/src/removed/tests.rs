@@ -130,8 +130,6 @@ fn example_of_the_last_release_fails_only_for_names_in_the_changelog() {
     let uncomment = |line: &'static str| line.strip_prefix('#').filter(|it| !it.starts_with(' '));
     let lines = include_str!("example-0.5.0.toml").lines();
     let text = Vec::from_iter(lines.map(|line| uncomment(line).unwrap_or(line))).join("\n");
-    // The changelog has an upgrade step for this key.
-    let text = text.replace("\n[oauth]\n", "\n[oauth]\nsubject_claim = 'sub'\n");
     let problems = Config::parse(&text, Path::new("/F")).unwrap_err().problems;
     for problem in problems.iter().filter(|problem| problem.line.is_some()) {
         assert!(problem.message.contains(" was removed: "), "{}", problem.message);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mailrook_config::{
-    HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig, TimeSpan,
+    GreylistScopeConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig,
+    TimeSpan,
 };
 use mailrook_store_api::{AccountDirectory, MailQueue, meta::MetaCommand};
 use mailrook_types::{Address, ShardId};
@@ -107,6 +108,16 @@ async fn unlisted_loopback_client_is_deferred_instead_of_rejected() {
         let front = rig.front_hooked(vec![refusal], |settings| settings.enabled = false);
         let reply = front.send(client, "a@good.test", LETTER).await;
         assert_eq!(reply.trim_end(), format!("{code} {}.7.1 a virus", code / 100));
+    }
+}
+
+#[tokio::test]
+async fn loopback_client_is_not_greylisted() {
+    let rig = Rig::new().await;
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::All);
+    for (client, is_greylisted) in [(GOOD, true), ("127.0.0.1:1", false)] {
+        let reply = front.send(client, "a@good.test", LETTER).await;
+        assert_eq!(reply.contains("greylisted"), is_greylisted, "{client}: {reply}");
     }
 }
 

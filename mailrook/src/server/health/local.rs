@@ -112,8 +112,10 @@ impl RunningServer {
         let front = self.acceptors.front();
         let suspects = front.forwarders().suspects(&default_gateways());
         problems.extend(forwarder_problem(&self.config.read(), &suspects));
-        let loopback = front.forwarders().filtered_loopback();
-        problems.extend(loopback.and_then(|ip| loopback_client_problem(&self.config.read(), ip)));
+        if let Some(ip) = front.forwarders().filtered_loopback() {
+            let is_stored = self.settings.applied().stored.values.get("smtp_client").is_some();
+            problems.extend(loopback_client_problem(&self.config.read(), ip, is_stored));
+        }
         let proxy = PROXY_WATCH.suspect();
         problems.extend(proxy.map(|proxy| reverse_proxy_problem(&self.config.read(), &proxy)));
         problems.extend(self.spf_standby.as_ref().and_then(|standby| standby.problem(host)));
