@@ -7,6 +7,7 @@ use std::{
     net::TcpStream,
     ops::Range,
     path::Path,
+    process::Command,
 };
 
 use mailrook_test_wait::wait_until;
@@ -14,7 +15,7 @@ use mailrook_types::feature::{LEVEL_FLOOR, LEVEL_HIGHEST};
 use serde_json::Value;
 
 use crate::{
-    by_hand::{Machines, Node, TIMEOUT},
+    by_hand::{Machines, Node, TIMEOUT, name},
     harness::Session,
 };
 
@@ -206,9 +207,14 @@ fn upgrade_stopped_cluster(survivors: usize) -> Machines {
     let mut machines = start_outdated_cluster();
     machines.nodes[0].done(&["domain", "add", "example.test"]);
     machines.kill(&[2, 1, 0]);
-    for node in &mut machines.nodes[..survivors] {
-        node.environment = up_to(LEVEL_HIGHEST);
-        node.serve();
+    for at in 0..survivors {
+        // A server that pretends keeps root, but `recover` does not.
+        let data = machines.data(&name(at));
+        let changed =
+            Command::new("chown").args(["-R", "--reference"]).args([&data, &data]).status();
+        assert!(changed.unwrap().success());
+        machines.nodes[at].environment.clear();
+        machines.nodes[at].serve();
     }
     machines
 }
