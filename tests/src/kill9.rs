@@ -176,7 +176,10 @@ pub fn run(victim: &mut dyn Victim, plan: &Plan) -> io::Result<Report> {
             worker.tidy(ports)?;
         }
         if report.rounds % ROUNDS_TOLD == 0 {
-            #[expect(clippy::print_stderr, reason = "the run takes half an hour")]
+            #[cfg_attr(
+                not(test),
+                expect(clippy::print_stderr, reason = "the run takes half an hour")
+            )]
             {
                 eprintln!("{} of {} rounds of kill -9", report.rounds, plan.rounds);
             }

@@ -194,7 +194,7 @@ pub fn interface_address() -> Option<IpAddr> {
     let addresses = interfaces.filter_map(|interface| {
         let address = interface.address?;
         match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
-            (Some(v4), _) => Some(IpAddr::from(Ipv4Addr::from(v4.ip()))),
+            (Some(v4), _) => Some(IpAddr::from(v4.ip())),
             (_, Some(v6)) => Some(IpAddr::from(v6.ip())),
             _ => None,
         }

@@ -93,7 +93,7 @@ impl PackIndex {
     /// Iterates over the objects and their ranges in the decrypted pack.
     pub(crate) fn objects(&self) -> impl Iterator<Item = (ObjectId, Range<u64>)> {
         let mut begin = 0;
-        self.objects.chunks_exact(ENTRY_BYTES).map(move |entry| {
+        self.objects.as_chunks::<ENTRY_BYTES>().0.iter().map(move |entry| {
             let mut id = [0; 16];
             id.copy_from_slice(&entry[..16]);
             let mut len = [0; 4];

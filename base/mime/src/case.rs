@@ -60,7 +60,8 @@ fn fold_into(text: &str, out: &mut Vec<u8>) {
 /// Returns the length of the ASCII prefix of `text`, scanning several bytes at a time.
 fn ascii_prefix_len(text: &[u8]) -> usize {
     const STRIDE: usize = 32;
-    let strides = text.chunks_exact(STRIDE).take_while(|chunk| chunk.is_ascii()).count() * STRIDE;
+    let (chunks, _) = text.as_chunks::<STRIDE>();
+    let strides = chunks.iter().take_while(|chunk| chunk.is_ascii()).count() * STRIDE;
     let rest = &text[strides..];
     strides + rest.iter().position(|byte| !byte.is_ascii()).unwrap_or(rest.len())
 }

@@ -352,7 +352,7 @@ fn collapse_whitespace<'t>(lines: impl IntoIterator<Item = &'t str>) -> String {
             }
             // Keep these where they join letters or emoji; drop them elsewhere.
             '\u{200c}'..='\u{200f}' => {
-                joiner = Some(c).filter(|_| count > 0 && !is_parted);
+                joiner = (count > 0 && !is_parted).then_some(c);
                 continue;
             }
             '\u{ad}' | '\u{34f}' | '\u{200b}' | '\u{2060}'..='\u{2064}' | '\u{feff}' => continue,

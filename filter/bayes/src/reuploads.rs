@@ -157,7 +157,7 @@ pub(crate) async fn completes_move(
     message: &mut StoredMessage,
 ) -> Result<bool, StoreError> {
     let Some(envelope) = message.envelope else { return Ok(false) };
-    let [discarded, copied] = [b'd', b'c'].map(|step| step_key(account, envelope, step));
+    let [discarded, copied] = (*b"dc").map(|step| step_key(account, envelope, step));
     if !message.is_upload() {
         return Ok(COPIED.get(tables, &copied).await?.is_some());
     }

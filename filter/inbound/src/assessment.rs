@@ -57,7 +57,11 @@ impl MessageAssessment {
         self.is_ham_by_rules = false;
     }
 
-    pub(crate) fn reject(self, judgement: MessageVerdict, why: &'static str) -> RejectedMessage {
-        RejectedMessage { verdict: judgement, report: self.report, reason: why }
+    pub(crate) fn reject(
+        self,
+        judgement: MessageVerdict,
+        why: &'static str,
+    ) -> Box<RejectedMessage> {
+        Box::new(RejectedMessage { verdict: judgement, report: self.report, reason: why })
     }
 }

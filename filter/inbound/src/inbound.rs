@@ -270,7 +270,7 @@ impl InboundConnection {
         state: &FilterState,
         hello: Option<&HelloDetails>,
         message: &ReceivedMessage<'_>,
-    ) -> Result<MessageAssessment, RejectedMessage> {
+    ) -> Result<MessageAssessment, Box<RejectedMessage>> {
         let mut assessment = MessageAssessment::new(message);
         let evidence = self.gather_evidence(state, message, &assessment).await;
         let verdict = &evidence.verdict;

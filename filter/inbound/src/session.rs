@@ -74,7 +74,7 @@ impl SpamFilterSession {
     async fn assess_upstream(
         &mut self,
         message: &ReceivedMessage<'_>,
-    ) -> Result<MessageAssessment, RejectedMessage> {
+    ) -> Result<MessageAssessment, Box<RejectedMessage>> {
         let (state, filtering) = (&self.state, &self.client.filtering);
         if !filtering.is_gateway {
             let helo = self.greeted.as_ref().map(|hello| hello.name.clone());
@@ -338,7 +338,7 @@ async fn run_hooks(
     hooks: &mut HookAdapter,
     mut assessment: MessageAssessment,
     message: &ReceivedMessage<'_>,
-) -> Result<MessageAssessment, RejectedMessage> {
+) -> Result<MessageAssessment, Box<RejectedMessage>> {
     let octets = assessment.instructions.replacement.as_ref().unwrap_or(&message.octets);
     match hooks.0.message(message.id, octets).await {
         hooks::CombinedVerdict::Pass(changes) => {

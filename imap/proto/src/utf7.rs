@@ -71,7 +71,7 @@ fn decode_run(run: &[u8], name: &mut String) -> Option<()> {
     if !bytes.len().is_multiple_of(2) {
         return None;
     }
-    let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+    let units = bytes.as_chunks::<2>().0.iter().map(|pair| u16::from_be_bytes(*pair));
     for unit in char::decode_utf16(units) {
         name.push(unit.ok()?);
     }

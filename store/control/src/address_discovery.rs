@@ -107,7 +107,7 @@ impl AddressDiscovery {
     }
 
     async fn search(&self) {
-        for round in 0_usize.. {
+        for round in 0..=usize::MAX {
             sleep(ROUND_INTERVAL).await;
             let peers = self.network.peers().into_iter();
             let (reached, lost): (Vec<_>, Vec<_>) =

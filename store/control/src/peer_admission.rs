@@ -169,7 +169,7 @@ impl PeerAdmission {
         let clocks = self.clocks.lock();
         let here = clocks.clock_at_start(local_node.wall_clock_ms());
         let there = match node == local_node.node_id() {
-            true => Some(here).filter(|_| !clocks.others.is_empty()),
+            true => (!clocks.others.is_empty()).then_some(here),
             false => clocks.others.get(&node).copied(),
         };
         let majority = here.saturating_add(clocks.correction_ms(here, &self.member_list));
@@ -191,7 +191,7 @@ impl PeerAdmission {
             return None;
         }
         nodes.retain(|node| self.member_list.has_store(*node));
-        nodes.extend(Some(local_node.node_id()).filter(|_| !self.member_list.is_storeless()));
+        nodes.extend((!self.member_list.is_storeless()).then_some(local_node.node_id()));
         let offsets = nodes.iter().filter_map(|node| self.clock_offset_ms(*node));
         let agreeing = offsets.filter(|ms| u128::from(ms.unsigned_abs()) <= tolerance.as_millis());
         Some(2 * agreeing.count() > nodes.len())
@@ -243,7 +243,7 @@ impl PeerAdmission {
             node.set_clock_correction(correction);
         }
         let now = Timestamp(wall_ms.saturating_add(clocks.correction));
-        (self.time_observer)(Some(now).filter(|_| !clocks.others.is_empty()));
+        (self.time_observer)((!clocks.others.is_empty()).then_some(now));
     }
 }
 

@@ -77,7 +77,10 @@ fn attempt(target: &Target, input: &[u8], origin: &str) {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "the one thing that a fuzzer has to say")]
+#[cfg_attr(
+    not(test),
+    expect(clippy::print_stderr, reason = "the one thing that a fuzzer has to say")
+)]
 fn tell(name: &str, input: &[u8], origin: &str) {
     let shown = &input[..input.len().min(SHOWN_BYTES_MAX)];
     eprintln!(

@@ -145,7 +145,7 @@ pub fn run_rounds(cluster: &mut Cluster, plan: &Rounds) -> io::Result<RoundsRepo
 /// Prints the progress of a long run.
 fn tell(cluster: &Cluster, report: &RoundsReport, plan: &Rounds) {
     if report.rounds % ROUNDS_TOLD < plan.look_every {
-        #[expect(clippy::print_stderr, reason = "the run takes an hour")]
+        #[cfg_attr(not(test), expect(clippy::print_stderr, reason = "the run takes an hour"))]
         {
             eprintln!("{} of {} rounds of faults\n{}", report.rounds, plan.count, cluster.disks());
         }

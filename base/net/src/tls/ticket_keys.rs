@@ -153,7 +153,7 @@ impl TicketKeys {
         };
         let now = Instant::now();
         let mut keys = self.0.keys.write();
-        for entry in exported.chunks_exact(EXPORTED_KEY_LEN).take(KEYS_MAX) {
+        for entry in exported.as_chunks::<EXPORTED_KEY_LEN>().0.iter().take(KEYS_MAX) {
             let Some(key) = imported(entry, now) else {
                 continue;
             };

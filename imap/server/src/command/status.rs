@@ -107,7 +107,7 @@ async fn deleted_bytes(
     status: &MailboxStatus,
 ) -> Result<u64, CommandError> {
     let mut bytes = 0;
-    let mut from = Some(Uid::MIN).filter(|_| status.deleted > 0);
+    let mut from = (status.deleted > 0).then_some(Uid::MIN);
     while let Some(first) = from {
         let rest = UidSet::from_range(first..=Uid::MAX);
         let page = store.index(account, status.id, rest, INDEX_PAGE).await?.unwrap_or_default();

@@ -65,7 +65,7 @@ impl ClusterClocks {
     /// log entries. Nodes without a store could be numerous, and all on one machine with a wrong
     /// clock. A newly joined node counts once it appears in the member list.
     pub(super) fn correction_ms(&self, here: i64, member_list: &MemberList) -> i64 {
-        let own_clock = Some(0).filter(|_| !member_list.is_storeless());
+        let own_clock = (!member_list.is_storeless()).then_some(0);
         let others = self.others.iter();
         let others = others.filter(|(id, _)| member_list.has_store(**id));
         median_correction_ms(others.map(|(_, there)| there.saturating_sub(here)).chain(own_clock))

@@ -84,7 +84,7 @@ fn push_records(
     let mut alias = None;
     for data in here {
         if let Data::Cname(to) = data {
-            alias = Some(to.clone()).filter(|_| kind != CNAME);
+            alias = (kind != CNAME).then(|| to.clone());
         } else if kind_of(data) != kind {
             continue;
         }

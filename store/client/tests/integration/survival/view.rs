@@ -128,7 +128,7 @@ pub fn fetch_items(line: &[u8]) -> Vec<(String, String)> {
         // Skips the space after the item.
         at = end + 1;
     }
-    let pairs = tokens.chunks_exact(2);
+    let pairs = tokens.as_chunks::<2>().0.iter();
     pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect()
 }
 

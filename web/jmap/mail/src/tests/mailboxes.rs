@@ -8,7 +8,7 @@ use super::rig::{Rig, strings};
 async fn list(rig: &Rig, properties: Value) -> Vec<Value> {
     let arguments = json!({"properties": properties});
     let mut response = rig.try_call("Mailbox/get", arguments).await.unwrap();
-    response["list"].as_array_mut().unwrap().drain(..).collect()
+    std::mem::take(response["list"].as_array_mut().unwrap())
 }
 
 #[tokio::test]

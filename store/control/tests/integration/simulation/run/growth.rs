@@ -148,7 +148,7 @@ async fn deliver(
     let Ok(mut sequence) = client.open_operation_sequence().await else {
         return;
     };
-    for turn in 0.. {
+    for turn in 0..=usize::MAX {
         let append = AppendRequest {
             mailbox: MailboxRef::Name(MailboxName::inbox()),
             messages: vec![(Arc::clone(&message), Flags::default(), Timestamp(0))],
