@@ -152,7 +152,7 @@ const ADDRESSES: &[&str] = &[
     "\"Example, Ann\" <ann@example.org>",
     "\"Ann \\\"the\\\" Example\" <ann@example.org>",
     "=?utf-8?Q?J=C3=BCrgen_M?= <j.m@example.org>",
-    "=?iso-8859-1?B?SvxyZ2Vu?= M <j.m+tag@example.org>",
+    "=?iso-8859-1?B?SvxyZ2Vu?= <j.m+tag@example.org>",
     "=?utf-8?Q?J=C3=BC?=\r\n =?utf-8?Q?rgen?= <jm@example.org>",
     "ann@example.org (Ann Example)",
     "Ann\r\n Example\r\n <ann@example.org>",
@@ -274,6 +274,16 @@ fn both_parsers_read_the_same() {
         Ok(())
     });
     compared.unwrap();
+}
+
+/// Only the space between two encoded words is dropped (RFC 2047 §6.2). mail-parser also drops the
+/// one before an atom in a display name, so the generator leaves that form out.
+#[test]
+fn space_between_an_encoded_word_and_an_atom_is_kept() {
+    let raw = b"From: =?iso-8859-1?B?SvxyZ2Vu?= M <j@example.org>\r\n\r\n";
+    assert_eq!(our_addresses(&parse_structure(raw).0.from), ["Jürgen M <j@example.org>"]);
+    let theirs = MessageParser::default().parse(raw).unwrap();
+    assert_eq!(their_addresses(theirs.from()), ["JürgenM <j@example.org>"]);
 }
 
 /// The reason in docs/design/code.md for not using this function. If it no longer holds, reconsider.
