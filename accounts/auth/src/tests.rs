@@ -39,8 +39,11 @@ const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
 struct One(Option<LoginAccount>);
 
 impl AccountDirectory for One {
-    fn command(&self, _: MetaCommand) -> StoreFuture<'_, MetaReply> {
-        unreachable!("a login changes nothing")
+    fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
+        let MetaCommand::ChangePolicies(changes) = command else {
+            unreachable!("a login only binds a token's subject")
+        };
+        Box::pin(async move { Ok(MetaReply::PoliciesChanged(vec![true; changes.len()])) })
     }
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {

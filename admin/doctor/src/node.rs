@@ -584,6 +584,7 @@ mod tests {
         status.cluster.as_mut().unwrap().few_copies = vec![serde_json::from_value(few).unwrap()];
         assert_eq!(judge(&status)[2].advice.as_deref(), Some("Start n3."));
         (cluster.nodes, cluster.under_replicated) = (Vec::new(), Vec::new());
+        cluster.few_copies.clear();
         status.cluster = Some(cluster);
         assert_eq!(judge(&status).len(), 1);
     }
