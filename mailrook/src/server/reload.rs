@@ -241,7 +241,7 @@ mod tests {
     fn only_what_is_live_comes_into_force() {
         let old = config("");
         let mut new = config(
-            "[imap]\nhidden_capabilities = ['IDLE']\nsearch_visible_text = true\nshare_with_groups = true\n\
+            "[imap]\nhidden_capabilities = ['IDLE']\nsearch_visible_text = false\nshare_with_groups = true\n\
              [listen]\npop3 = []\n[smtp]\nhidden_extensions = ['DSN']\nmessage_size_max = \"1MB\"\nrecipients_max = 500\n\
              messages_per_connection_max = 5\nbare_newlines = \"normalise\"\nclient_messages_per_minute = 5\n\
              [[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\

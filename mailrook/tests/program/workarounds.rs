@@ -33,7 +33,7 @@ fn operator_finds_a_broken_client_and_hides_extensions_by_reload() {
     let settings = "[smtp]\nhidden_extensions = ['8BITMIME for 127.0.0.1', 'DSN for 192.0.2.1']\n\
                     [imap]\nhidden_capabilities = ['CONDSTORE for Broken Mail']\n";
     let config = fs::read_to_string(dev.config()).unwrap();
-    fs::write(dev.config(), config.replace("[imap]\n", settings)).unwrap();
+    fs::write(dev.config(), config + settings).unwrap();
     assert_eq!(dev.admin(&["reload"]).0, 0);
     assert!(!log_in().1);
     let (mut smtp, _) = Session::open(dev.port("smtp"));
