@@ -9,14 +9,12 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{CertificatePem, SELF_MADE_ISSUER, new_tls_connector};
 
-/// Self-signed certificate for these names.
+/// Self-signed certificate for these names, with P-256 and SHA-256.
 pub(crate) fn certificate_for(names: &[&str]) -> CertificatePem {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-    let made = rcgen::generate_simple_self_signed(names).unwrap();
-    CertificatePem {
-        chain: made.cert.pem().into_bytes(),
-        key: made.signing_key.serialize_pem().into_bytes(),
-    }
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let certificate = rcgen::CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
+    CertificatePem { chain: certificate.pem().into_bytes(), key: key.serialize_pem().into_bytes() }
 }
 
 /// Certificate that a server made for itself.
