@@ -223,6 +223,7 @@ fn names_come_from_one_column_from_two_or_from_gecos() {
         ("Vorname;Name;E-Mail\nAnn;Berg;a@a.test\n", "Ann Berg"),
         ("First name,Name,Email\nAnn,Ann Berg,a@a.test\n", "Ann Berg"),
         ("Account,Name\na@a.test,'=1+1\n", "=1+1"),
+        ("Email,Name\na@a.test,'-Ann\n", "'-Ann"),
         ("email,name,display_name\na@a.test,ann,Dr. Berg\n", "Dr. Berg"),
         ("a@a.test::5000:5000:Ann Berg,Room 4,,:/srv/a::\n", "Ann Berg"),
     ] {

@@ -180,8 +180,11 @@ impl Cells<'_> {
         };
         let parts: Vec<&str> = parts.into_iter().flatten().collect();
         let name = parts.join(" ");
-        // The console's export puts an apostrophe before a name that a spreadsheet would evaluate.
-        let formula = name.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@']));
+        // The console's export, which has the column `Account`, puts an apostrophe before a name
+        // that a spreadsheet would evaluate.
+        let is_guarded =
+            |rest: &&str| self.header.has_name("account") && rest.starts_with(['=', '+', '-', '@']);
+        let formula = name.strip_prefix('\'').filter(is_guarded);
         (!name.is_empty()).then(|| formula.unwrap_or(&name).to_owned())
     }
 
