@@ -163,10 +163,6 @@ impl ServerHost for StillHost {
 /// One session, whose user is `one@example.test`, and a node that does not answer.
 struct OneSession;
 
-/// User whose sessions can be ended only once.
-const FLAKY_USER: &str = "flaky@example.test";
-static FLAKY_USER_ENDED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
-
 fn unreached() -> Vec<UnreachedNode> {
     vec![UnreachedNode { node: "m3".to_owned(), why: "nothing is heard of it".to_owned() }]
 }
@@ -250,11 +246,6 @@ impl SessionHost for OneSession {
         account: Option<AccountId>,
         reason: SessionEndMessage,
     ) -> BoxFuture<'_, Result<SessionsEnded, AdminError>> {
-        if matches!(&whom, SessionTarget::User(user) if user.to_string() == FLAKY_USER)
-            && FLAKY_USER_ENDED.swap(true, std::sync::atomic::Ordering::Relaxed)
-        {
-            return async { Err(AdminError::Unavailable("timeout".to_owned())) }.boxed();
-        }
         let whom = match whom {
             SessionTarget::Session(id) => id,
             SessionTarget::User(user) => format!("{user}, account {account:?}"),

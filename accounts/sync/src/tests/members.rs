@@ -68,6 +68,7 @@ async fn contacts_get_mail_at_their_remote_address() {
             contact("twin", far),
         ]
     };
+    sync_with(&rig, users(), groups(), Vec::new()).await;
     for far in ["far@else.test", "moved@else.test"] {
         let report = sync_with(&rig, users(), groups(), contacts(far)).await;
         assert!(report.problems[0].text.contains("members: cn=loop; uid=2."));

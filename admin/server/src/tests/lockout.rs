@@ -193,11 +193,15 @@ async fn lockout_widens_no_access() {
 #[tokio::test]
 async fn interrupted_lockout_says_that_the_account_is_disabled() {
     let server = server_with_user().await;
-    server
-        .ask(json!({"command": "account-add", "address": FLAKY_USER, "password": "stolen"}))
-        .await;
-    let request =
-        json!({"command": "account-lockout", "address": FLAKY_USER, "password": "brand new"});
-    let reply = server.ask(request).await.to_string();
+    let request = json!({"command": "account-lockout", "address": USER, "password": "brand new"});
+    let outage = async {
+        let address = Address::parse(USER).unwrap();
+        while server.twin.account_by_address(&address).await.unwrap().unwrap().enabled {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        server.twin.set_reachable(false);
+    };
+    let (reply, ()) = tokio::join!(server.ask(request), outage);
+    let reply = reply.to_string();
     assert!(reply.contains("is disabled") && reply.contains("account enable"), "{reply}");
 }

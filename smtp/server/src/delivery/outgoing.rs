@@ -118,8 +118,6 @@ pub(super) async fn enqueue(
     let Some(outgoing) = context.shared.outgoing.as_ref().filter(|_| !queued.is_empty()) else {
         return Ok(Enqueued::default());
     };
-    let is_external = |part: &QueuedPart| !prepared.rcpts[part.rcpt].resolved.external.is_empty();
-    let defers = (queued.iter()).any(|part| !part.deferred_copies.is_empty() || is_external(part));
     let enqueuer = MessageEnqueuer {
         outgoing,
         builder: OutgoingMessageBuilder {
@@ -135,7 +133,7 @@ pub(super) async fn enqueue(
         fields: &prepared.added_fields,
         reverse_paths: &prepared.reverse_paths,
         is_junk_for_all: prepared.is_junk_for_all,
-        provenance: defers.then_some(prepared.provenance),
+        provenance: prepared.provenance,
     };
     let recipients = queued.iter().map(|part| {
         let rcpt = &prepared.rcpts[part.rcpt];

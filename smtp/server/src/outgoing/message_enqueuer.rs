@@ -49,9 +49,8 @@ pub(crate) struct MessageEnqueuer<'a> {
     pub(crate) reverse_paths: &'a ForwardReversePaths,
     /// True if the message is treated as spam for users on external back ends.
     pub(crate) is_junk_for_all: bool,
-    /// Spam and authentication results for the Sieve scripts of deferred accounts; `None` until all
-    /// nodes support Sieve.
-    pub(crate) provenance: Option<MessageProvenance>,
+    /// Spam and authentication results for the Sieve scripts of deferred accounts.
+    pub(crate) provenance: MessageProvenance,
 }
 
 impl MessageEnqueuer<'_> {
@@ -110,10 +109,10 @@ impl MessageEnqueuer<'_> {
         messages.extend(self.builder.build(sent));
         let external = ((self.is_junk_for_all, false, abroad.as_slice()), external);
         for ((is_junk, is_enforced, fields), held) in held.into_iter().chain([external]) {
-            let origin = match self.provenance.map(|found| MessageProvenance { is_junk, ..found }) {
-                Some(found) if is_enforced => QueuedMessageOrigin::EnforcedJunk(key, found),
-                Some(found) => QueuedMessageOrigin::Deferred(key, found),
-                None => QueuedMessageOrigin::Inbound(key),
+            let found = MessageProvenance { is_junk, ..self.provenance };
+            let origin = match is_enforced {
+                true => QueuedMessageOrigin::EnforcedJunk(key, found),
+                false => QueuedMessageOrigin::Deferred(key, found),
             };
             let held = held.into_group(origin, sender.clone(), fields.to_vec());
             messages.extend(self.builder.build(held));

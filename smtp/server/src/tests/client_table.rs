@@ -282,14 +282,20 @@ async fn gateway_that_relays_gets_no_signature_for_inbound_mail() {
 }
 
 #[tokio::test]
-async fn foreign_author_is_not_queued_without_its_provenance() {
-    for (author, code) in [(USER1, "250"), (BOSS, "451")] {
+async fn foreign_author_is_queued_as_unverified() {
+    for (author, is_verified) in [(USER1, true), (BOSS, false)] {
         let rig = server(entry("application", "logins = ['*']")).await;
         let mut client = user(&rig).await;
         let envelope = format!("C: MAIL FROM:<{USER1}>\nS: 250\nC: RCPT TO:<both@example.test>");
         client.talk(&format!("{envelope}\nS: 250\nC: DATA\nS: 354\nFrom: {author}")).await;
         rig.twin.set_reachable(false);
-        client.talk(&format!("C: .\nS: {code}")).await;
+        client.talk("C: .\nS: 250").await;
+        rig.twin.set_reachable(true);
+        let origin = rig.queued().await[0].envelope.origin;
+        let mailrook_store_api::shard::QueuedMessageOrigin::Deferred(_, provenance) = origin else {
+            panic!("{origin:?}")
+        };
+        assert_eq!(provenance.is_author_verified, is_verified);
     }
 }
 

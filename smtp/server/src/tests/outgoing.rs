@@ -259,7 +259,7 @@ async fn what_a_shard_cannot_take_now_waits_in_the_queue() {
     rig.twin.set_reachable(true);
     let queued = rig.queued().await;
     assert_eq!(queued.len(), 1);
-    assert!(matches!(queued[0].envelope.origin, QueuedMessageOrigin::Inbound(_)));
+    assert!(matches!(queued[0].envelope.origin, QueuedMessageOrigin::Deferred(..)));
     let to = queued[0].to();
     assert!(to.contains(&"user1+Lists@example.test".to_owned()), "{to:?}");
     assert!(queued[0].prefix().contains("for <both+Lists@example.test>"));

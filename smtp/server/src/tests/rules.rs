@@ -583,7 +583,7 @@ async fn enforced_rule_keeps_a_queued_copy_in_junk() {
 }
 
 #[tokio::test]
-async fn enforced_junk_is_not_queued_while_the_level_is_unknown() {
+async fn enforced_junk_stays_enforced_in_the_queue() {
     let rig = Rig::open().await;
     enforce(&rig, Action::Junk, Conditions { origin: Origin::Any, ..subject() }).await;
     let mut user = user(&rig).await;
@@ -592,9 +592,13 @@ async fn enforced_junk_is_not_queued_while_the_level_is_unknown() {
     ))
     .await;
     rig.twin.set_reachable(false);
-    user.talk("C: .\nS: 451").await;
+    user.talk("C: .\nS: 250").await;
     rig.twin.set_reachable(true);
-    assert_eq!(rig.jobs().await, 0);
+    let origin = rig.queued().await[0].envelope.origin;
+    assert!(
+        matches!(origin, mailrook_store_api::shard::QueuedMessageOrigin::EnforcedJunk(..)),
+        "{origin:?}"
+    );
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ async fn ann_id(server: &Server) -> AccountId {
     server.twin.account_by_address(&ann()).await.unwrap().unwrap().id
 }
 
-async fn keep_deleted(server: &Server, days: u64) {
+pub(super) async fn keep_deleted(server: &Server, days: u64) {
     let ages = Autoexpunge { keep_deleted_days: Some(days), ..Autoexpunge::default() };
     let put = policies::put(PolicyKey::of(PolicyKind::AUTOEXPUNGE, PolicySubject::Site), &ages);
     policies::change(&server.twin, vec![put]).await.unwrap().unwrap();

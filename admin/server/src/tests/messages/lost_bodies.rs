@@ -141,6 +141,7 @@ impl Mailstore for LostBodies {
 #[tokio::test]
 async fn missing_body_is_reported_unless_its_message_was_expunged() {
     let server = site().await;
+    kept::keep_deleted(&server, 0).await;
     let text = "Subject: x\r\n\r\nthe needle\r\n";
     deliver(&server, (ANN, "INBOX"), 1, "", text).await;
     for (expunges, unsearched) in [(false, 1), (true, 0)] {

@@ -202,5 +202,7 @@ async fn add_account(store: &StoreClient) -> AccountId {
 fn settings_without_cache() -> MailAccessSettings {
     let mut settings = MailAccessSettings::default();
     settings.imap.body_cache.0 = 0;
+    // No node has a word index.
+    settings.imap.search_visible_text = false;
     settings
 }

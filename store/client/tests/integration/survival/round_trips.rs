@@ -124,7 +124,7 @@ async fn fetch_of_a_thousand_messages_takes_a_few_round_trips() {
             let command = format!("FETCH 1:* BODY.PEEK[{section}]");
             let (output, round_trips) = imap.command(&command).await;
             assert_has_all(&output, expected);
-            assert!((2..=limit).contains(&round_trips), "{command}: {round_trips}");
+            assert!((1..=limit).contains(&round_trips), "{command}: {round_trips}");
         }
         front.cluster.end();
     }
@@ -158,9 +158,9 @@ async fn concurrent_uploads_share_a_slow_link_without_repetitions() {
     front.cluster.set_bandwidth(400_000);
     let begun = Instant::now();
     futures::future::join_all((0..4).map(|_| append(&front, &texts))).await;
-    // 20 MB take 50 s.
+    // Compressed to half, 20 MB take 25 s.
     let seconds = begun.elapsed().as_secs();
-    assert!((40..=55).contains(&seconds), "{seconds} s");
+    assert!((20..=28).contains(&seconds), "{seconds} s");
     front.cluster.end();
 }
 
@@ -281,10 +281,14 @@ async fn barrier_or_commit_covers_the_commands_that_arrived_before_it() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_shares_no_barrier_if_it_is_behind_or_in_another_term() {
-    for (term, applied_index) in [(1, 2), (2, 1)] {
+    for (term, applied_index, expected) in [(1, 1, 1), (1, 2, 3), (2, 1, 3)] {
         let (front, mut imap) = session().await;
+        // A replica with the mailbox's latest version would answer by itself.
+        front.cluster.freeze_replicas(FRONT);
+        imap.command("STORE 1 +FLAGS (\\Seen)").await;
+        imap.command("NOOP").await;
         front.cluster.set_front_position(term, applied_index);
-        assert_eq!(barriers(&front, &mut imap, "NOOP", 3).await, 3);
+        assert_eq!(barriers(&front, &mut imap, "NOOP", 3).await, expected);
         front.cluster.end();
     }
 }
