@@ -18,7 +18,6 @@ operations! {
             reply: Pending { id, done, planned } =>
                     AccountSyncProgress::Pending { id, done, planned },
                 Run(run) => AccountSyncProgress::Finished(Box::new(run));
-            permission: Site;
             audit: !options.dry_run;
             subject: {
                 let mut parts = vec!["from LDAP".to_owned()];
@@ -38,7 +37,6 @@ operations! {
             reply: Pending { id, done, planned } =>
                     AccountSyncProgress::Pending { id, done, planned },
                 Run(run) => AccountSyncProgress::Finished(Box::new(run));
-            permission: Site;
         }
 
         /// Shows the result of the last sync.
@@ -46,7 +44,6 @@ operations! {
             operation: read "status" in Ldap;
             call: status -> AccountSyncStatus;
             reply: Status(status) => status;
-            permission: Site;
         }
 
         /// Traces the lookup of a login name in LDAP and the account directory, and binds if a password
@@ -59,7 +56,6 @@ operations! {
             operation: read "explain" in Ldap;
             call: explain -> Vec<AccountSyncStep>;
             reply: Explanation(explanation) => explanation;
-            permission: Site;
             audit: password.is_some();
             subject: Some(format!("{login:?}"));
             deadline: None;
@@ -74,7 +70,6 @@ operations! {
             operation: write "unlink" in Ldap;
             call: unlink -> AccountSyncReport;
             reply: Unlinked(unlinked) => unlinked;
-            permission: Site;
             audit: !dry_run;
             subject: Some(describe_selection(select));
             log_name: "account-unlink";

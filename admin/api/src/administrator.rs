@@ -18,7 +18,6 @@ operations! {
             operation: read "list" in Administrators;
             call: list -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             log_name: "admin-list";
         }
 
@@ -27,7 +26,6 @@ operations! {
             operation: write "set" in Administrators;
             call: set -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             subject: Some(format!("{address}: {grant}"));
             log_name: "admin-set";
         }
@@ -37,7 +35,6 @@ operations! {
             operation: write "remove" in Administrators;
             call: remove -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             subject: Some(address.to_string());
             log_name: "admin-remove";
         }
@@ -48,7 +45,6 @@ operations! {
             operation: write "second-factor" in Administrators;
             call: second_factor -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             subject: Some(address.to_string());
             log_name: "admin-second-factor";
         }
@@ -59,7 +55,6 @@ operations! {
             operation: write "postmaster" in Administrators;
             call: postmaster -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             audit: domain.is_some();
             subject: domain.as_ref().map(Domain::to_string);
             log_name: "admin-postmaster";
@@ -77,7 +72,6 @@ operations! {
             operation: write "token-add" in Administrators;
             call: token_add -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             subject: loggable(name).map(|name| format!("{name:?}: {grant}"));
             log_name: "admin-token-add";
         }
@@ -87,7 +81,6 @@ operations! {
             operation: read "token-list" in Administrators;
             call: token_list -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             log_name: "admin-token-list";
         }
 
@@ -96,7 +89,6 @@ operations! {
             operation: write "token-remove" in Administrators;
             call: token_remove -> AdministratorReply;
             reply: Administrator { administrator_reply } => *administrator_reply;
-            permission: Site;
             subject: loggable(name).map(|name| format!("{name:?}"));
             log_name: "admin-token-remove";
         }

@@ -45,7 +45,6 @@ operations! {
             operation: write "domain-add" in Domains;
             call: domain_add -> Option<String>;
             reply: Done { .. } => None, Noted { note, .. } => Some(note);
-            permission: Site;
             subject: Some(domain.to_string());
         }
 
@@ -71,7 +70,6 @@ operations! {
             operation: write "domain-remove" in Domains;
             call: domain_remove -> Option<String>;
             reply: Done { .. } => None, Noted { note, .. } => Some(note);
-            permission: Site;
             subject: Some(domain.to_string());
             deadline: Some(crate::lifecycle::SEARCH_DEADLINE);
         }
@@ -93,7 +91,6 @@ operations! {
             operation: write "delimiter-set" in Domains;
             call: delimiter_set -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: Some(format!("{delimiters:?}"));
         }
 
@@ -126,7 +123,6 @@ operations! {
             operation: write "domain-backend" in Backends;
             call: domain_backend -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: Some(format!("{domain}: {:?}", backend.as_deref().unwrap_or("-")));
         }
 
@@ -138,7 +134,6 @@ operations! {
             operation: write "backend-add" in Backends;
             call: backend_add -> Box<BackendInfo>;
             reply: Backend { backend } => backend;
-            permission: Site;
             subject: Some(format!("{name:?}"));
         }
 
@@ -150,7 +145,6 @@ operations! {
             operation: write "backend-set" in Backends;
             call: backend_set -> Box<BackendInfo>;
             reply: Backend { backend } => backend;
-            permission: Site;
             subject: Some(format!("{name:?}"));
         }
 
@@ -181,7 +175,6 @@ operations! {
             operation: read "backend-check" in Backends;
             call: backend_check -> Vec<BackendProbe>;
             reply: BackendProbes { backend_probes } => backend_probes;
-            permission: Site;
             audit: user.is_some();
             subject: Some(format!("{name:?}"));
         }
@@ -191,7 +184,6 @@ operations! {
             operation: write "backend-remove" in Backends;
             call: backend_remove -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: Some(format!("{name:?}"));
         }
 
@@ -212,7 +204,6 @@ operations! {
             call: account_home -> AccountHomeChange;
             reply: Account { account, .. } => AccountHomeChange::Changed(Box::new(account)),
                 Noted { note, .. } => AccountHomeChange::Noted(note);
-            permission: Site;
             subject: Some(format!(
                 "{address}: {:?}",
                 backend.as_deref().unwrap_or("-")
@@ -416,7 +407,6 @@ operations! {
             operation: read "apply-plan" in Accounts;
             call: apply_plan -> ApplyPlan;
             reply: ApplyPlan { apply_plan } => apply_plan;
-            permission: Site;
         }
 
         /// Marks domains as unfinished for five days, or removes their marks. Unknown recipients in
@@ -430,7 +420,6 @@ operations! {
             operation: write "apply-mark" in Accounts;
             call: apply_mark -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: {
                 let state = if *unfinished { "unfinished" } else { "finished" };
                 Some(format!("{} ({state})", some(domains)))
@@ -696,7 +685,6 @@ operations! {
             operation: write "sso-rebind-all" in Passwords;
             call: sso_rebind_all -> usize;
             reply: SsoUnbound { unbound_accounts } => unbound_accounts;
-            permission: Site;
             deadline: None;
         }
 
@@ -859,7 +847,6 @@ operations! {
             operation: write "mailbox-move" in Moves;
             call: mailbox_move -> Vec<AccountMoveRequest>;
             reply: MovesAsked { asked } => asked;
-            permission: Site;
             audit: !dry_run;
             subject: Some(format!("{} to {}", some(users), String::from(to.clone())));
         }
@@ -899,7 +886,6 @@ operations! {
             operation: write "move-pause" in Moves;
             call: move_pause -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: (!ids.is_empty()).then(|| some(ids));
             log_name: if *paused { "move-pause" } else { "move-resume" };
         }
@@ -909,7 +895,6 @@ operations! {
             operation: write "move-cancel" in Moves;
             call: move_cancel -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: (!ids.is_empty()).then(|| some(ids));
         }
 
@@ -931,7 +916,6 @@ operations! {
             operation: write "move-unpin" in Moves;
             call: move_unpin -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: Some(address.to_string());
         }
 
@@ -940,7 +924,6 @@ operations! {
             operation: write "move-rate" in Moves;
             call: move_rate -> ();
             reply: Done { .. } => ();
-            permission: Site;
             audit_subject: Some(describe_rate(*bytes_per_second));
         }
 
@@ -952,7 +935,6 @@ operations! {
             operation: write "rebalance" in Moves;
             call: rebalance -> (Vec<ShardLoad>, Vec<AccountMoveRequest>, Vec<UnreachedNode>);
             reply: Balance { shards, moves, unreached } => (shards, moves, unreached);
-            permission: Site;
             audit: !plan;
             deadline: None;
         }
@@ -963,7 +945,6 @@ operations! {
             operation: read "migration-check" in Migrations;
             call: migration_check -> Vec<MigrationCheck>;
             reply: MigrationChecks { migration_checks } => migration_checks;
-            permission: Site;
             audit: true;
             series: true;
         }
@@ -981,7 +962,6 @@ operations! {
             operation: write "migration-start" in Migrations;
             call: migration_start -> Vec<MigrationOutcome>;
             reply: MigrationOutcomes { outcomes } => outcomes;
-            permission: Site;
             audit: !dry_run;
             subject: {
                 let users: Vec<_> = accounts.iter().map(|account| &account.user).collect();
@@ -1001,7 +981,6 @@ operations! {
             operation: write "migration-change" in Migrations;
             call: migration_change -> Vec<MigrationOutcome>;
             reply: MigrationOutcomes { outcomes } => outcomes;
-            permission: Site;
             audit: !dry_run;
             subject: Some(format!("{action:?}: {}", some(users)));
         }
@@ -1032,7 +1011,6 @@ operations! {
             operation: write "migration-rate" in Migrations;
             call: migration_rate -> ();
             reply: Done { .. } => ();
-            permission: Site;
             audit_subject: Some(describe_rate(*bytes_per_second));
         }
 
@@ -1044,7 +1022,6 @@ operations! {
             operation: write "node-token" in Cluster;
             call: node_token -> (Secret, String);
             reply: Token { token, expires } => (token, expires);
-            permission: Site;
         }
 
         /// Lists the nodes.
@@ -1069,7 +1046,6 @@ operations! {
             operation: write "node-drain" in Cluster;
             call: node_drain -> Option<String>;
             reply: Done { .. } => None, Noted { note, .. } => Some(note);
-            permission: Site;
             subject: Some(name.clone());
             log_name: if *draining { "node-drain" } else { "node-undrain" };
         }
@@ -1079,7 +1055,6 @@ operations! {
             operation: write "node-remove" in Cluster;
             call: node_remove -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: Some(name.clone());
         }
 
@@ -1095,7 +1070,6 @@ operations! {
             operation: write "node-replace" in Cluster;
             call: node_replace -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: Some(format!("{name}{}", if *keep_secret { ", keep-secret" } else { "" }));
         }
 
@@ -1104,7 +1078,6 @@ operations! {
             operation: write "cluster-rotate-ca" in Cluster;
             call: cluster_rotate_ca -> ();
             reply: Done { .. } => ();
-            permission: Site;
         }
 
         /// Resets the timestamps of the Raft logs to the current time, after a clock ran ahead.
@@ -1112,7 +1085,6 @@ operations! {
             operation: write "cluster-rewind-time" in Cluster;
             call: cluster_rewind_time -> String;
             reply: Noted { note, .. } => note;
-            permission: Site;
         }
 
         /// Raises the feature level.
@@ -1120,7 +1092,6 @@ operations! {
             operation: write "cluster-upgrade" in Cluster;
             call: cluster_upgrade -> u32;
             reply: Level { feature_level } => feature_level;
-            permission: Site;
         }
 
         /// Changes cluster-wide settings.
@@ -1153,7 +1124,6 @@ operations! {
             operation: write "cluster-set" in Cluster;
             call: cluster_set -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: Some(
                 [
                     copies.map(|copies| format!("replicas {copies}")),
@@ -1179,7 +1149,6 @@ operations! {
             operation: read "cluster-verify" in Cluster;
             call: cluster_verify -> (bool, Vec<ShardVerification>);
             reply: Verified { equal, shards } => (equal, shards);
-            permission: Site;
             deadline: None;
         }
 
@@ -1188,7 +1157,6 @@ operations! {
             operation: write "cluster-scrub" in Cluster;
             call: cluster_scrub -> ();
             reply: Done { .. } => ();
-            permission: Site;
         }
 
         /// Trains the global spam classifier, and optionally a user's classifier, on messages.
@@ -1202,7 +1170,6 @@ operations! {
             operation: write "bayes-learn" in Spam;
             call: bayes_learn -> (usize, usize, Option<u32>);
             reply: BayesLearnt { learnt, read, next } => (learnt, read, next);
-            permission: Site;
             subject: user.as_ref().map(ToString::to_string);
             series: true;
         }
@@ -1219,7 +1186,6 @@ operations! {
             operation: write "bayes-learn-mailbox" in Spam;
             call: bayes_learn_mailbox -> (usize, usize, Option<u32>);
             reply: BayesLearnt { learnt, read, next } => (learnt, read, next);
-            permission: Site;
             subject: Some(format!("{user}/{mailbox}"));
             series: true;
             next_page: BayesLearnt { next, .. } => *after = Some(next?);
@@ -1232,7 +1198,6 @@ operations! {
             operation: write "bayes-seed" in Spam;
             call: bayes_seed -> usize;
             reply: BayesLearnt { learnt, .. } => learnt;
-            permission: Site;
             subject: Some(user.to_string());
         }
 
@@ -1257,7 +1222,6 @@ operations! {
             operation: read "bayes-score" in Spam;
             call: bayes_score -> BayesClassification;
             reply: BayesOpinion(opinion) => opinion;
-            permission: Site;
             subject: user.as_ref().map(ToString::to_string);
         }
 
@@ -1269,7 +1233,6 @@ operations! {
             operation: write "bayes-forget" in Spam;
             call: bayes_forget -> ();
             reply: Done { .. } => ();
-            permission: Site;
             subject: user.as_ref().map(ToString::to_string);
         }
 
@@ -1458,7 +1421,6 @@ operations! {
             operation: read "doctor" in Server;
             call: doctor -> Vec<Finding>;
             reply: Findings { findings } => findings;
-            permission: Site;
             subject: domain.as_ref().map(ToString::to_string);
             // The checks make many DNS queries, each of which has its own timeout.
             deadline: Some(Duration::from_secs(300));
@@ -1475,7 +1437,6 @@ operations! {
             operation: write "backup-create" in Backups;
             call: backup_create -> BackupRun;
             reply: BackupRun { backup_run } => backup_run;
-            permission: Site;
             subject: destination
                 .as_ref()
                 .map(|destination| destination.to.clone());
@@ -1500,7 +1461,6 @@ operations! {
             operation: write "backup-prune" in Backups;
             call: backup_prune -> BackupPruned;
             reply: BackupPruned { backup_pruned } => backup_pruned;
-            permission: Site;
             audit: !dry_run;
             subject: destination
                 .as_ref()
@@ -1515,7 +1475,6 @@ operations! {
             operation: write "backup-start-afresh" in Backups;
             call: backup_start_afresh -> Option<String>;
             reply: StartedAfresh { repository, .. } => repository;
-            permission: Site;
         }
 
         /// Shows the state of the cold tier.
@@ -1534,7 +1493,6 @@ operations! {
             operation: write "cold-recall" in Backups;
             call: cold_recall -> Box<ColdStatus>;
             reply: ColdStatus { cold_status } => cold_status;
-            permission: Site;
             subject: cancel.then(|| "cancel".to_owned());
         }
 
@@ -1543,7 +1501,6 @@ operations! {
             operation: write "restore" in Backups;
             call: restore -> RestoreReply;
             reply: Restored { restored } => restored;
-            permission: Site;
             audit: step.is_change();
             subject: Some(user.to_string());
             series: true;
@@ -1597,7 +1554,6 @@ operations! {
             operation: write "certificate-renew" in Server;
             call: certificate_renew -> String;
             reply: Noted { note, .. } => note;
-            permission: Site;
             subject: name.as_ref().map(ToString::to_string);
         }
 
@@ -1606,7 +1562,6 @@ operations! {
             operation: write "reload" in Server;
             call: reload -> ReloadResult;
             reply: Reloaded(reloaded) => reloaded;
-            permission: Site;
         }
 
         /// Erases deleted mail from the files of all nodes, and waits for completion.
@@ -1618,7 +1573,6 @@ operations! {
             operation: write "erase-deleted" in Cluster;
             call: erase_deleted -> ErasureReport;
             reply: Erasure { erasure } => erasure;
-            permission: Site;
             deadline: None;
         }
 
@@ -1627,7 +1581,6 @@ operations! {
             operation: write "clear-errors" in Server;
             call: clear_errors -> ();
             reply: Done { .. } => ();
-            permission: Site;
         }
 
         /// Stops the server gracefully.
@@ -1635,7 +1588,6 @@ operations! {
             operation: write "stop" in Server;
             call: stop -> ();
             reply: Done { .. } => ();
-            permission: Site;
         }
 
         /// Shows an account's script list, vacation and forwarding.

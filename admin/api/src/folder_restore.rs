@@ -16,7 +16,6 @@ operations! {
             operation: read "snapshots" in Backups;
             call: snapshots -> Vec<RecoveryPoint>;
             reply: Snapshots(snapshots) => snapshots;
-            permission: Site;
         }
 
         /// Starts a dry run, which lists an account's folders at a point in time and counts the
@@ -29,7 +28,6 @@ operations! {
             operation: write "preview" in Backups;
             call: preview -> Box<FolderRestoreJob>;
             reply: Job(job) => job;
-            permission: Site;
             subject: Some(selection.describe());
         }
 
@@ -43,7 +41,6 @@ operations! {
             operation: write "start" in Backups;
             call: start -> Box<FolderRestoreJob>;
             reply: Job(job) => job;
-            permission: Site;
             subject: Some(selection.describe());
         }
 
@@ -52,7 +49,6 @@ operations! {
             operation: read "progress" in Backups;
             call: progress -> Box<FolderRestoreJob>;
             reply: Job(job) => job;
-            permission: Site;
         }
     }
 }

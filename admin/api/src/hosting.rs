@@ -32,7 +32,6 @@ operations! {
             operation: write "limit" in Domains;
             call: limit -> (DomainLimitsInfo, bool);
             reply: Limited { limits, changed } => (limits, changed);
-            permission: Site;
             subject: Some(describe_limits(
                 &Some(domain.clone()),
                 &None,
@@ -50,7 +49,6 @@ operations! {
             operation: write "suspend" in Domains;
             call: suspend -> (Option<SuspensionInfo>, bool);
             reply: Suspension { suspension, changed } => (suspension, changed);
-            permission: Site;
             subject: Some(domain.to_string());
             log_name: "domain-suspend";
         }
@@ -60,7 +58,6 @@ operations! {
             operation: write "resume" in Domains;
             call: resume -> (Option<SuspensionInfo>, bool);
             reply: Suspension { suspension, changed } => (suspension, changed);
-            permission: Site;
             subject: Some(domain.to_string());
             log_name: "domain-resume";
         }

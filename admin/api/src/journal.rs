@@ -17,7 +17,6 @@ operations! {
             operation: write "add" in Messages;
             call: add -> JournalReply;
             reply: Journal { journal_reply } => *journal_reply;
-            permission: Site;
             subject: Some(journal.to_string());
         }
 
@@ -26,7 +25,6 @@ operations! {
             operation: write "remove" in Messages;
             call: remove -> JournalReply;
             reply: Journal { journal_reply } => *journal_reply;
-            permission: Site;
             subject: Some(journal.to_string());
         }
 
@@ -35,7 +33,6 @@ operations! {
             operation: read "list" in Messages;
             call: list -> JournalReply;
             reply: Journal { journal_reply } => *journal_reply;
-            permission: Site;
         }
     }
 }

@@ -24,7 +24,6 @@ operations! {
             operation: write "set" in Messages;
             call: set -> LegalHoldOutcome;
             reply: Outcome(outcome) => outcome;
-            permission: Site;
             subject: Some(format!("{scope}: {reason:?}"));
             deadline: None;
         }
@@ -36,7 +35,6 @@ operations! {
             operation: write "lift" in Messages;
             call: lift -> LegalHoldOutcome;
             reply: Outcome(outcome) => outcome;
-            permission: Site;
             subject: Some(scope.to_string());
             deadline: None;
         }
@@ -46,7 +44,6 @@ operations! {
             operation: read "list" in Messages;
             call: list -> Vec<LegalHoldInfo>;
             reply: Holds(holds) => holds;
-            permission: Site;
         }
     }
 }

@@ -21,7 +21,6 @@ operations! {
             operation: write "domain-alias-add" in Domains;
             call: domain_alias_add -> DomainAliasChange;
             reply: DomainAlias(alias) => alias;
-            permission: Site;
             subject: Some(format!("{alias} for {domain}"));
             log_name: "domain-alias-add";
         }
@@ -36,7 +35,6 @@ operations! {
             operation: write "domain-alias-remove" in Domains;
             call: domain_alias_remove -> DomainAliasChange;
             reply: DomainAlias(alias) => alias;
-            permission: Site;
             subject: Some(alias.to_string());
             log_name: "domain-alias-remove";
             deadline: Some(SEARCH_DEADLINE);
@@ -47,7 +45,6 @@ operations! {
             operation: read "domain-rename-plan" in Domains;
             call: domain_rename_plan -> DomainRenamePlan;
             reply: DomainRenamePlan(plan) => plan;
-            permission: Site;
             subject: Some(format!("{from} to {to}"));
             log_name: "domain-rename-plan";
         }
@@ -58,7 +55,6 @@ operations! {
             operation: write "domain-rename" in Domains;
             call: domain_rename -> DomainRenameProgress;
             reply: DomainRename(rename) => rename;
-            permission: Site;
             subject: Some(format!("{from} to {to}"));
             log_name: "domain-rename";
         }
@@ -124,7 +120,6 @@ operations! {
             operation: write "master-bind" in Accounts;
             call: master_bind -> String;
             top_level_reply: Noted { note, .. } => note;
-            permission: Site;
             subject: Some(address.to_string());
             log_name: "master-bind";
         }

@@ -31,7 +31,6 @@ operations! {
             operation: read "export" in Messages;
             call: export -> MessagePage;
             reply: Found(found) => found;
-            permission: Site;
             audit: true;
             subject: Some(search.describe());
             next_page: Found(page) => search.after = Some(page.next?);
@@ -48,7 +47,6 @@ operations! {
             operation: read "read" in Messages;
             call: read -> MessageChunk;
             reply: Chunk(chunk) => chunk;
-            permission: Site;
             audit: true;
             subject: Some(format!(
                 "{}, mailbox {:?}, UIDVALIDITY {}, UID {uid}",
@@ -84,7 +82,6 @@ operations! {
             operation: write "mark-removed" in Messages;
             call: mark_removed -> u64;
             reply: Marked(marked) => marked;
-            permission: Site;
             subject: Some(format!("{account}, bodies {}", some(bodies)));
             deadline: None;
         }

@@ -15,7 +15,6 @@ operations! {
             operation: write "set" in Mailboxes;
             call: set -> NamespaceReply;
             reply: Namespace { namespace_reply } => *namespace_reply;
-            permission: Site;
             subject: Some(setting.scope.to_string());
         }
 
@@ -24,7 +23,6 @@ operations! {
             operation: write "remove" in Mailboxes;
             call: remove -> NamespaceReply;
             reply: Namespace { namespace_reply } => *namespace_reply;
-            permission: Site;
             subject: Some(scope.to_string());
         }
 
@@ -33,7 +31,6 @@ operations! {
             operation: read "list" in Mailboxes;
             call: list -> NamespaceReply;
             reply: Namespace { namespace_reply } => *namespace_reply;
-            permission: Site;
         }
     }
 }

@@ -107,7 +107,6 @@ operations! {
             operation: write "autoexpunge-set" in Quotas;
             call: autoexpunge_set -> (AutoexpungeInfo, bool);
             reply: AutoexpungeSet { setting, changed } => (setting, changed);
-            permission: Site;
             subject: Some(describe_limits(
                 domain,
                 account,
@@ -131,7 +130,6 @@ operations! {
             operation: read "autoexpunge-preview" in Quotas;
             call: autoexpunge_preview -> ExpiringMail;
             reply: AutoexpungePreview { expiring, .. } => expiring;
-            permission: Site;
             log_name: "autoexpunge-preview";
             next_page: AutoexpungePreview { next, .. } => *after = Some(next?);
         }

@@ -27,7 +27,6 @@ operations! {
             operation: write "catch-up" in Reports;
             call: catch_up -> (Option<u64>, Vec<String>);
             reply: CatchUp { next, errors } => (next, errors);
-            permission: Site;
             audit: false;
             next_page: CatchUp { next, .. } => *from = Some(next?);
         }
@@ -68,7 +67,6 @@ operations! {
             operation: write "import" in Reports;
             call: import -> Vec<ImportedReport>;
             reply: Imported(imported) => imported;
-            permission: Site;
             subject: Some(format!("{:?}", name.chars().take(200).collect::<String>()));
         }
 
@@ -77,7 +75,6 @@ operations! {
             operation: write "mailbox-add" in Reports;
             call: mailbox_add -> Vec<Address>;
             reply: MailboxesChanged(changed) => changed;
-            permission: Site;
             subject: Some(address.to_string());
         }
 
@@ -86,7 +83,6 @@ operations! {
             operation: write "mailbox-remove" in Reports;
             call: mailbox_remove -> Vec<Address>;
             reply: MailboxesChanged(changed) => changed;
-            permission: Site;
             subject: Some(address.to_string());
         }
 

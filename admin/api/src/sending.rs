@@ -105,7 +105,6 @@ operations! {
             operation: write "relay-set" in Sending;
             call: relay_set -> (RelayInfo, bool, Option<String>);
             reply: Relay { relay, changed, warning } => (relay, changed, warning);
-            permission: Site;
             subject: {
                 let tls = tls.map(|tls| format!(" --tls {tls}")).unwrap_or_default();
                 let user = (login.as_ref()).map(|login| format!(" --login {:?}", login.user));
@@ -121,7 +120,6 @@ operations! {
             operation: write "relay-remove" in Sending;
             call: relay_remove -> (RelayInfo, bool, Option<String>);
             reply: Relay { relay, changed, warning } => (relay, changed, warning);
-            permission: Site;
             subject: Some(sender.to_string());
         }
 

@@ -16,7 +16,6 @@ operations! {
             operation: read "list" in Server;
             call: list -> MaskedSettings;
             reply: SiteSettings { site_settings } => site_settings;
-            permission: Site;
         }
 
         /// Returns the site settings unmasked, for editing. Only on a node's Unix socket.
@@ -24,7 +23,6 @@ operations! {
             operation: read "export" in Server;
             call: export -> SettingsExport;
             reply: SettingsExport { settings_export } => *settings_export;
-            permission: Site;
         }
 
         /// Replaces all site settings, and has the nodes apply them. Only on a node's Unix socket.
@@ -38,7 +36,6 @@ operations! {
             operation: write "replace" in Server;
             call: replace -> SettingsOutcome;
             reply: SettingsOutcome { settings_outcome } => *settings_outcome;
-            permission: Site;
             audit: !dry_run;
             subject: Some(if *dry_run { "dry run" } else { "site settings" }.to_owned());
             log_name: "config-set";

@@ -11,12 +11,12 @@
 /// | `operation` | `read` or `write`, the name in JSON, and the [`Section`](crate::Section) |
 /// | `call` | name and result type of the function that returns an [`AdminCall`](crate::AdminCall) |
 /// | `reply` | a match arm for each possible reply; `top_level_reply` bypasses a group's reply enum |
-/// | `permission` | the [`Permission`](crate::Permission) that the caller needs |
 ///
 /// These entries are optional:
 ///
 /// | entry | value | default |
 /// |---|---|---|
+/// | `permission` | the [`Permission`](crate::Permission) that the caller needs | `Site`, the strictest |
 /// | `targets` | every [`Target`](crate::Target) that the caller's grant must cover | the whole site |
 /// | `audit` | true if the request may change something, or reads users' mail or scripts | true for `write` |
 /// | `subject` | description for the log, never with a password, token or message | `None` |
@@ -67,7 +67,7 @@ macro_rules! operations {
                 operation: $mode:ident $name:literal in $section:ident;
                 call: $call:ident -> $Output:ty;
                 $level:ident: $($reply:ident $reply_fields:tt => $output:expr),+;
-                permission: $permission:ident;
+                $(permission: $permission:ident;)?
                 $(targets: $targets:expr;)?
                 $(audit: $audit:expr;)?
                 $(subject: $subject:expr;)?
@@ -110,7 +110,7 @@ macro_rules! operations {
                     section: $crate::Section::$section,
                     is_read_only: operations!(@is_read_only $mode),
                     has_fields: operations!(@has_fields $($($field)*)? $($body)?),
-                    permission: $crate::Permission::$permission,
+                    permission: operations!(@permission $($permission)?),
                     replies: &[$(
                         concat!(operations!(@level $level {$reply_prefix} {""}), stringify!($reply))
                     ),+],
@@ -164,7 +164,7 @@ macro_rules! operations {
                         $(if let Some(needed) = $argument_permission {
                             return needed;
                         })?
-                        ($crate::Permission::$permission, concat!($id_prefix, $name))
+                        (operations!(@permission $($permission)?), concat!($id_prefix, $name))
                     })*
                     $(Self::$Group(request) => request.permission(),)*
                 }
@@ -256,6 +256,8 @@ macro_rules! operations {
     };
 
     (@first $first:expr $(, $rest:expr)*) => { $first };
+    (@permission) => { $crate::Permission::Site };
+    (@permission $name:ident) => { $crate::Permission::$name };
     (@is_read_only read) => { true };
     (@is_read_only write) => { false };
     (@has_fields) => { false };
