@@ -86,7 +86,7 @@ fn phishing_is_journaled_found_exported_and_removed() {
     imap.tagged("a", &format!("LOGIN {ANN} correct-horse-7"));
     imap.tagged("b", "SELECT INBOX");
     assert!(imap.tagged("c", "FETCH 1 BODY[TEXT]").contains("A line."));
-    let criteria = "--from @phish.test --subject PASSWORD --since 1h";
+    let criteria = "--sender @phish.test --subject PASSWORD --since 1h";
     let found = done(&format!("message search {criteria} --json"));
     let found: Value = serde_json::from_str(&found).unwrap();
     let messages = found["messages"].as_array().unwrap().iter();

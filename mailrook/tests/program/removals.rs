@@ -98,7 +98,7 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
     }
 
     send(node, "bob@b.test");
-    for filter in ["--all", "--from <>", "--bounce --to archive.test"] {
+    for filter in ["--all", "--sender <>", "--bounce --recipient archive.test"] {
         says(&format!("queue delete {filter} --yes"), &["left out 1 journal report"]);
     }
     says("queue delete --recipient in@archive.test --yes", &["1 job deleted"]);

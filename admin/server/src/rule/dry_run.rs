@@ -127,7 +127,7 @@ impl RequestHandler {
             RecipientResolution::NotLocal if may_relay => {
                 return Ok(vec![(recipient.clone(), None)]);
             }
-            RecipientResolution::NotLocal => "is not local; for outbound mail, specify --login",
+            RecipientResolution::NotLocal => "is not local; for outbound mail, specify --account",
             RecipientResolution::NoSuchUser => "does not exist",
             RecipientResolution::TooManyTargets => "expands to too many addresses",
         };
