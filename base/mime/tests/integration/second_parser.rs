@@ -276,14 +276,15 @@ fn both_parsers_read_the_same() {
     compared.unwrap();
 }
 
-/// Only the space between two encoded words is dropped (RFC 2047 §6.2). mail-parser also drops the
-/// one before an atom in a display name, so the generator leaves that form out.
+/// Only the space between two encoded words is dropped (RFC 2047 §6.2). In some address lists,
+/// mail-parser also drops the one before an atom, so the generator leaves that form out.
 #[test]
 fn space_between_an_encoded_word_and_an_atom_is_kept() {
-    let raw = b"From: =?iso-8859-1?B?SvxyZ2Vu?= M <j@example.org>\r\n\r\n";
-    assert_eq!(our_addresses(&parse_structure(raw).0.from), ["Jürgen M <j@example.org>"]);
-    let theirs = MessageParser::default().parse(raw).unwrap();
-    assert_eq!(their_addresses(theirs.from()), ["JürgenM <j@example.org>"]);
+    for other in ADDRESSES {
+        let raw = format!("From: {other}, =?iso-8859-1?B?SvxyZ2Vu?= M <j@example.org>\r\n\r\n");
+        let addresses = our_addresses(&parse_structure(raw.as_bytes()).0.from);
+        assert_eq!(addresses.last().unwrap(), "Jürgen M <j@example.org>", "{other}");
+    }
 }
 
 /// The reason in docs/design/code.md for not using this function. If it no longer holds, reconsider.

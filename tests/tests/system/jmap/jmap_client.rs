@@ -28,10 +28,17 @@ async fn work(address: &str, Account { user, password }: &Account) {
         .connect(address)
         .await
         .unwrap();
+    // The client's shortcuts ask for every capability that it knows, and a server must refuse one
+    // that it lacks (RFC 8620 §3.6.1).
+    let new_request = || {
+        let mut request = client.build();
+        request.using = vec![URI::Core, URI::Mail];
+        request
+    };
     let mailbox = async |role| {
-        let filter = mailbox::query::Filter::role(role);
-        let found = client.mailbox_query(Some(filter), None::<Vec<_>>).await;
-        found.unwrap().take_ids().remove(0)
+        let mut request = new_request();
+        request.query_mailbox().filter(mailbox::query::Filter::role(role));
+        request.send_query_mailbox().await.unwrap().take_ids().remove(0)
     };
     let (inbox, drafts) = (mailbox(Role::Inbox).await, mailbox(Role::Drafts).await);
     let types = Some([DataType::Email]);
@@ -41,7 +48,7 @@ async fn work(address: &str, Account { user, password }: &Account) {
     // A draft with an attachment
     let file = client.upload(None, ATTACHMENT.to_vec(), Some("application/x-test"));
     let file = file.await.unwrap().take_blob_id();
-    let mut request = client.build();
+    let mut request = new_request();
     let draft = request.set_email().create();
     draft.mailbox_ids([&drafts]).keywords(["$draft"]);
     draft.from([("Jürgen", user.as_str())]).to([user.as_str()]);
@@ -56,11 +63,12 @@ async fn work(address: &str, Account { user, password }: &Account) {
     let draft = written.created(&creation).unwrap().take_id();
 
     // It is sent, and filed by the same request.
-    let mut request = client.build();
+    let mut request = new_request();
     request.add_capability(URI::Submission);
     request.get_identity();
     let identity = request.send_get_identity().await.unwrap().take_list();
-    let mut request = client.build();
+    let mut request = new_request();
+    request.add_capability(URI::Submission);
     let submissions = request.set_email_submission();
     let submission = submissions.create().email_id(&draft);
     submission.identity_id(identity[0].id().unwrap());
@@ -77,7 +85,9 @@ async fn work(address: &str, Account { user, password }: &Account) {
         PushNotification::StateChange(change) => assert!(change.has_type(DataType::Email)),
         other => panic!("{other:?}"),
     }
-    let changes = client.email_changes(written_state, None).await.unwrap();
+    let mut request = new_request();
+    request.changes_email(written_state);
+    let changes = request.send_changes_email().await.unwrap();
     assert_eq!(changes.updated(), [draft]);
     let [arrived] = changes.created() else {
         panic!("{changes:?}");
@@ -87,10 +97,12 @@ async fn work(address: &str, Account { user, password }: &Account) {
         email::query::Filter::in_mailbox(&inbox),
     ]);
     let newest_first = [email::query::Comparator::received_at().descending()];
-    let found = client.email_query(Some(filter), Some(newest_first)).await;
+    let mut request = new_request();
+    request.query_email().filter(filter).sort(newest_first);
+    let found = request.send_query_email().await;
     assert_eq!(found.unwrap().ids(), changes.created());
 
-    let mut request = client.build();
+    let mut request = new_request();
     let get = request.get_email().ids([arrived]);
     get.properties([Property::BodyValues, Property::TextBody, Property::Attachments]);
     get.arguments().fetch_text_body_values(true);
@@ -103,18 +115,25 @@ async fn work(address: &str, Account { user, password }: &Account) {
     assert_eq!(file.unwrap(), ATTACHMENT);
 
     // It is marked, moved and destroyed.
-    let keywords = client.email_set_keywords(arrived, ["$flagged", "work"]).await;
-    keywords.unwrap();
+    let mut request = new_request();
+    request.set_email().update(arrived).keywords(["$flagged", "work"]);
+    request.send_set_email().await.unwrap().updated(arrived).unwrap();
     let archive = mailbox(Role::Archive).await;
-    client.email_set_mailboxes(arrived, [&archive]).await.unwrap();
-    let properties = [Property::Keywords, Property::MailboxIds];
-    let email = client.email_get(arrived, Some(properties)).await.unwrap();
-    let email = email.unwrap();
+    let mut request = new_request();
+    request.set_email().update(arrived).mailbox_ids([&archive]);
+    request.send_set_email().await.unwrap().updated(arrived).unwrap();
+    let read = async || {
+        let mut request = new_request();
+        request.get_email().ids([arrived]).properties([Property::Keywords, Property::MailboxIds]);
+        request.send_get_email().await.unwrap().take_list().pop()
+    };
+    let email = read().await.unwrap();
     let mut keywords = email.keywords();
     keywords.sort_unstable();
     assert_eq!(keywords, ["$flagged", "work"]);
     assert_eq!(email.mailbox_ids(), [&archive]);
-    client.email_destroy(arrived).await.unwrap();
-    let gone = client.email_get(arrived, None::<Vec<_>>).await.unwrap();
-    assert!(gone.is_none());
+    let mut request = new_request();
+    request.set_email().destroy([arrived]);
+    request.send_set_email().await.unwrap().destroyed(arrived).unwrap();
+    assert!(read().await.is_none());
 }
