@@ -140,7 +140,7 @@ function OpenForm({ points, account, onOpen }: OpenFormProps) {
     try {
       const snapshot = form.text("snapshot");
       const at = snapshot === OTHER_TIME ? Date.parse(parseTime(form.text("time"))) : Number(snapshot);
-      const [key, selection] = [form.text("key"), { account: form.text("account"), at }];
+      const [key, selection] = [form.text("key").trim(), { account: form.text("account"), at }];
       onOpen({ key, selection, report: await preview(key, selection) });
     } catch (error) {
       setFailure(messageOf(error));
