@@ -145,7 +145,7 @@ fn kept_mail_and_safe_settings_survive_the_way_back() {
     cluster.upgrade_node(0, &this).unwrap();
     delete(&cluster, "this");
     // A change makes this release write the stored settings.
-    cluster.member(0).ask(&["config", "set", "filter.spam_threshold", "6"], "").unwrap();
+    cluster.member(0).ask(&["config", "set", "filter.spam_threshold", "6", "--yes"], "").unwrap();
 
     cluster.upgrade_node(0, &previous).unwrap();
     let ask = |arguments: &[&str]| cluster.member(0).ask(arguments, "").unwrap();
