@@ -1,37 +1,31 @@
-/** Decoding of text files in the encodings that editors and spreadsheets use. */
+/** Decoding of users' text files: by the byte order mark, the chosen encoding, or as UTF-8. Nothing is guessed. */
 
-/** Converts UTF-16 to UTF-8, and removes a byte order mark. Other encodings stay as they are. */
-export function withoutUtf16(bytes: Uint8Array): Uint8Array {
-  const [first, second, third] = bytes;
-  if (first === 0xef && second === 0xbb && third === 0xbf) return bytes.subarray(3);
-  const isLittle = (first === 0xff && second === 0xfe) || (first !== 0 && second === 0);
-  const isBig = (first === 0xfe && second === 0xff) || (first === 0 && second !== 0);
-  if (!isLittle && !isBig) return bytes;
-  return new TextEncoder().encode(new TextDecoder(isLittle ? "utf-16le" : "utf-16be").decode(bytes));
+/** Encodings in which spreadsheets save plain CSV, each with languages that use it. */
+export const ENCODINGS = {
+  "windows-1252": ["en", "de", "fr", "es"],
+  "windows-1250": ["pl", "cs", "hu"],
+  "windows-1251": ["ru", "uk"],
+  macintosh: ["en", "de", "fr", "es"],
+  shift_jis: ["ja"],
+  gbk: ["zh-Hans"],
+  big5: ["zh-Hant"],
+  "euc-kr": ["ko"],
+};
+
+/** The bytes are not valid in their encoding, so the user must choose another. */
+export class UnknownEncoding extends Error {}
+
+/** Returns the encoding that a byte order mark declares. `TextDecoder` only removes the mark. */
+export function markedEncoding(bytes: Uint8Array): string | undefined {
+  const mark = bytes.subarray(0, 2).join();
+  return { "239,187": "utf-8", "255,254": "utf-16le", "254,255": "utf-16be" }[mark];
 }
 
-/** Valid UTF-8 wins over a declared charset, which an editor that converts the file does not update. */
-export function decodeText(bytes: Uint8Array, charset = "windows-1252"): string {
-  for (const label of /2022/.test(charset) ? [charset] : ["utf-8", charset]) {
-    try {
-      return new TextDecoder(label, { fatal: label === "utf-8" }).decode(bytes);
-    } catch {
-      // The bytes are not UTF-8, or the charset is unknown.
-    }
-  }
-  return new TextDecoder("windows-1252").decode(bytes);
-}
-
-export function isUtf8(bytes: Uint8Array): boolean {
+/** Returns null if the bytes are invalid, or the encoding is unknown. */
+export function decodeText(bytes: Uint8Array, encoding: string): string | null {
   try {
-    new TextDecoder("utf-8", { fatal: true }).decode(bytes);
-    return true;
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
   } catch {
-    return false;
+    return null;
   }
-}
-
-/** True if text that was read as Windows-1252 has runs of accented letters, or signs within a word. */
-export function looksMisdecoded(text: string): boolean {
-  return /[¡-ÿ]{4}|[\x80-\x9fƒˆ˜]|[a-zÀ-ÿ][‚„†‡‰”¡-©¯-³¶¸¹¼-¿][a-zÀ-ÿ]|‚.‚/i.test(text);
 }

@@ -49,12 +49,12 @@ function usePane(app: App, book: AddressBook) {
       if (found?.[0]) edited.value ??= found[0];
       else app.notify(t(found ? "contactGone" : "loadFailed"));
     },
-    startImport: (files: File[]) =>
+    startImport: (files: File[], encoding?: string) =>
       void leave(() => {
         const started = new ImportJob(book);
         job.value = started;
         app.unsaved.add(started);
-        void started.run(files).then(() => app.unsaved.delete(started));
+        void started.run(files, encoding).then(() => app.unsaved.delete(started));
       }),
   };
 }
@@ -77,7 +77,7 @@ export function ContactsView() {
   const content = edited ? (
     <Form key={edited} original={edited} onClose={closeForm} />
   ) : job ? (
-    <ImportResult job={job} onClose={() => (pane.job.value = null)} />
+    <ImportResult key={job} job={job} onRetry={pane.startImport} onClose={() => (pane.job.value = null)} />
   ) : (
     open && <ContactDetails key={open.id} listed={open} onEdit={() => void pane.edit(open.id)} />
   );

@@ -3,7 +3,7 @@ import { isAddress, parseAddresses } from "../mail/addresses.ts";
 import { addTo, type Card, type Entry, valuesOf } from "./card.ts";
 
 /** Reason why an entry of a file is skipped. */
-export type Fault = "empty" | "cutOff" | "noStart" | "headings" | "encoding" | "quote" | "cells" | "size";
+export type Fault = "empty" | "cutOff" | "noStart" | "headings" | "quote" | "cells" | "size";
 
 /** A card of a vCard file, or a row of a table. */
 export interface FileEntry {

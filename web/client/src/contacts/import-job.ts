@@ -3,6 +3,7 @@ import { signal } from "@preact/signals";
 import { MethodError } from "../jmap/connection.ts";
 import type { SetError } from "../jmap/types.ts";
 import { inParts } from "../mail/store.ts";
+import { UnknownEncoding } from "../text-encoding.ts";
 import { formatSize, t } from "../texts/index.ts";
 import type { AddressBook } from "./address-book.ts";
 import { pathSegment, titleOf } from "./card.ts";
@@ -40,10 +41,13 @@ export class ImportJob {
   /** The share of the current file that is stored; null at the end. */
   readonly progress = signal<number | null>(0);
 
+  /** Files that can be imported only once the user has chosen their encoding. */
+  readonly undecoded: File[] = [];
+
   constructor(private readonly book: AddressBook) {}
 
   /** Never rejects: the reports name the failures. */
-  async run(files: File[]): Promise<void> {
+  async run(files: File[], encoding?: string): Promise<void> {
     for (const file of files) {
       const report: ImportReport = {
         fileName: file.name,
@@ -55,9 +59,13 @@ export class ImportJob {
       };
       try {
         if (file.size > FILE_BYTES_MAX) report.failure = t("importTooLarge", { size: formatSize(FILE_BYTES_MAX) });
-        else await this.importFile(file, report);
+        else await this.importFile(file, report, encoding);
       } catch (error) {
         report.failure = error instanceof UnknownFormat ? t("importUnknown") : refusalReason(error);
+        if (error instanceof UnknownEncoding) {
+          report.failure = t("importNotUtf8");
+          this.undecoded.push(file);
+        }
       }
       this.reports.value = [...this.reports.peek(), report];
     }
@@ -65,8 +73,8 @@ export class ImportJob {
     this.progress.value = null;
   }
 
-  private async importFile(file: File, report: ImportReport): Promise<void> {
-    const { entries, otherColumns } = readContactFile(new Uint8Array(await file.arrayBuffer()));
+  private async importFile(file: File, report: ImportReport, encoding?: string): Promise<void> {
+    const { entries, otherColumns } = readContactFile(new Uint8Array(await file.arrayBuffer()), encoding);
     for (const { fault, ...entry } of entries) {
       if (fault) report.skipped.push(describe(entry, t(fault === "size" ? "contactTooLarge" : `import.${fault}`)));
     }

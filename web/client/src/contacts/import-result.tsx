@@ -1,11 +1,20 @@
 /** Progress and outcome of an import. */
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { formatCount, t } from "../texts/index.ts";
+import { ENCODINGS } from "../text-encoding.ts";
+import { formatCount, language, t } from "../texts/index.ts";
 import type { ImportJob, ImportReport } from "./import-job.ts";
 
 const SECTIONS = ["added", "existing", "skipped", "remarks"] as const;
 
-export function ImportResult({ job, onClose }: { job: ImportJob; onClose: () => void }) {
+interface Props {
+  job: ImportJob;
+  onRetry: (files: File[], encoding?: string) => void;
+  onClose: () => void;
+}
+
+export function ImportResult({ job, onRetry, onClose }: Props) {
+  const encoding = useRef<HTMLSelectElement>(null);
+  const names = new Intl.DisplayNames(language.value, { type: "language" });
   const progress = job.progress.value;
   const heading = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => heading.current?.focus(), []);
@@ -20,6 +29,21 @@ export function ImportResult({ job, onClose }: { job: ImportJob; onClose: () => 
       ))}
       {progress === null ? (
         <p class="buttons">
+          {job.undecoded.length > 0 && (
+            <>
+              <select ref={encoding} aria-label={t("importEncoding")}>
+                {Object.entries(ENCODINGS).map(([label, tags]) => (
+                  <option
+                    key={label}
+                    value={label}
+                  >{`${label}: ${tags.map((tag) => names.of(tag)).join(", ")}`}</option>
+                ))}
+              </select>
+              <button type="button" onClick={() => onRetry(job.undecoded, encoding.current?.value)}>
+                {t("tryAgain")}
+              </button>
+            </>
+          )}
           <button type="button" class="primary" onClick={onClose}>
             {t("done")}
           </button>

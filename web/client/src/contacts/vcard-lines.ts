@@ -1,5 +1,5 @@
 /** The syntax of vCard 2.1, 3.0 (RFC 2426) and 4.0 (RFC 6350): folded lines, parameters, encodings and charsets. */
-import { decodeText } from "../text-encoding.ts";
+import { decodeText, UnknownEncoding } from "../text-encoding.ts";
 import { LINE_END } from "./file-entries.ts";
 
 export interface Property {
@@ -26,12 +26,15 @@ const HEAD_CHARS_MAX = 10_000;
 
 const HEAD = /^\s*(?:([\w-]+)\.)?([\w-]+)[ \t]*((?:;(?:"[^"]*"|[^":;])*)*):/;
 
-function fromBinary(binary: string, charset?: string): string {
-  if (!/[\x80-\xff]/.test(binary) && !charset) return binary;
-  return decodeText(
-    Uint8Array.from(binary, (byte) => byte.charCodeAt(0)),
-    charset,
-  );
+/** Valid UTF-8 wins over a value's CHARSET, which an editor that converts the file does not update. */
+function fromBinary(binary: string, encoding: string, charset = encoding): string {
+  const isEscaped = /2022/.test(charset);
+  if (!/[\x80-\xff]/.test(binary) && !isEscaped) return binary;
+  const bytes = Uint8Array.from(binary, (byte) => byte.charCodeAt(0));
+  const text =
+    decodeText(bytes, isEscaped ? charset : "utf-8") ?? decodeText(bytes, charset) ?? decodeText(bytes, encoding);
+  if (text === null) throw new UnknownEncoding();
+  return text;
 }
 
 interface LogicalLine {
@@ -82,16 +85,16 @@ function parseParameters(text: string): Map<string, string[]> {
   return parameters;
 }
 
-function parseProperty(binary: string): Property | null {
+function parseProperty(binary: string, fileEncoding: string): Property | null {
   const [head, group = "", name = "", rest = ""] = HEAD.exec(binary.slice(0, HEAD_CHARS_MAX)) ?? [];
   if (!head) return null;
-  const parameters = parseParameters(fromBinary(rest));
+  const parameters = parseParameters(fromBinary(rest, fileEncoding));
   let value = binary.slice(head.length);
   if (parameters.get("encoding")?.[0]?.toLowerCase() === "quoted-printable") {
     value = value.replace(/=([\da-f]{2})/gi, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)));
     parameters.delete("encoding");
   }
-  value = fromBinary(value, parameters.get("charset")?.[0]).replace(/\r\n?/g, "\n");
+  value = fromBinary(value, fileEncoding, parameters.get("charset")?.[0]).replace(/\r\n?/g, "\n");
   parameters.delete("charset");
   return { name: name.toLowerCase(), group: group.toLowerCase(), parameters, value };
 }
@@ -104,7 +107,7 @@ function beginsCard({ name }: Property, open: VCard | undefined): boolean {
 }
 
 /** `binary` has one character for each byte, because a fold may split a character. */
-export function parseVCards(binary: string): VCard[] {
+export function parseVCards(binary: string, fileEncoding: string): VCard[] {
   const cards: VCard[] = [];
   const open: VCard[] = [];
   for (const { line, parts, encoding } of unfold(binary)) {
@@ -120,13 +123,13 @@ export function parseVCards(binary: string): VCard[] {
       card.isComplete = true;
       open.pop();
     } else {
-      const property = parseProperty(text);
+      const property = parseProperty(text, fileEncoding);
       if (property && beginsCard(property, card)) {
         const begun = { line, properties: [property], strayLines: [], isComplete: false, lacksBegin: true };
         cards.push(begun);
         open.splice(-1, 1, begun);
       } else if (property) card?.properties.push(property);
-      else card?.strayLines.push(fromBinary(text));
+      else card?.strayLines.push(fromBinary(text, fileEncoding));
     }
   }
   return cards;

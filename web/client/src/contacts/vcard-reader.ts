@@ -30,8 +30,8 @@ const DROPPED = ["version", "prodid", "rev", "x-ms-ol-design", "x-ms-cardpicture
 /** Media types of photos, by the start of their Base64. The declared type is often missing or wrong. */
 const PHOTO_TYPES = { "/9j/": "image/jpeg", iVBOR: "image/png", R0lGO: "image/gif", UklGR: "image/webp" };
 
-export function readVCards(binary: string): FileEntry[] {
-  return parseVCards(binary).map((vCard) => new Conversion(vCard).run());
+export function readVCards(binary: string, encoding: string): FileEntry[] {
+  return parseVCards(binary, encoding).map((vCard) => new Conversion(vCard).run());
 }
 
 const setOf = (names: string[]) => Object.fromEntries(names.map((name) => [name, true as const]));

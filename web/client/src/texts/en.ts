@@ -748,6 +748,8 @@ export const en = {
   importContacts: "Import vCard or CSV",
   importTooLarge: "The file is too large. The maximum is {size}.",
   importUnknown: "This is not a vCard file, or a CSV file with headings such as Name and Email.",
+  importNotUtf8: "The file is not in UTF-8, so nothing was imported. Choose its encoding, or save it as UTF-8.",
+  importEncoding: "Encoding",
   importLine: "Line {line}",
   importInNotes: "Not understood, and kept in the notes: {text}",
   importNoPhoto: "The photo cannot be read.",
@@ -759,7 +761,6 @@ export const en = {
   "import.cutOff": "It has no end.",
   "import.noStart": "It has no beginning.",
   "import.headings": "It comes before the headings.",
-  "import.encoding": "Its encoding is unknown. Save the file as UTF-8.",
   "import.quote": "It has a stray quotation mark. The next lines may be missing, too.",
   "import.cells": "It has more cells than headings.",
   // Keyboard

@@ -15,8 +15,10 @@ import { writeCsv } from "../../src/contacts/csv-writer.ts";
 import { UnknownFormat } from "../../src/contacts/file-entries.ts";
 import { readContactFile } from "../../src/contacts/read-file.ts";
 import { writeVCards } from "../../src/contacts/vcard-writer.ts";
+import { UnknownEncoding } from "../../src/text-encoding.ts";
 
-const read = (text: string, encoding: BufferEncoding = "utf8") => readContactFile(Buffer.from(text, encoding));
+const read = (text: string, encoding: BufferEncoding = "utf8") =>
+  readContactFile(Buffer.from(text, encoding), encoding === "latin1" ? "windows-1252" : undefined);
 const cardsOf = (text: string, encoding?: BufferEncoding) => read(text, encoding).entries.map(({ card }) => card);
 const firstOf = (text: string, encoding?: BufferEncoding) => cardsOf(text, encoding)[0] ?? assert.fail("no card");
 const vCard = (...lines: string[]) => ["BEGIN:VCARD", ...lines, "END:VCARD", ""].join("\r\n");
@@ -203,12 +205,38 @@ test("a table reads the same however a spreadsheet has saved it", () => {
     semicolons: Buffer.from(`sep=;\r\n${table.replaceAll(",", ";")}`, "latin1"),
     title: Buffer.from(`\ufeffKontakte,,\n,,\n\n${table.replace("\n", "\r\n,,,\r\n")}\n\n`),
     utf16: Buffer.from(`\ufeff${table.replaceAll(",", "\t")}`, "utf16le"),
-    bigEndian: Buffer.from(table, "utf16le").swap16(),
+    bigEndian: Buffer.from(`\ufeff${table}`, "utf16le").swap16(),
     spaces: Buffer.from(table.replaceAll(",", " , ").replace("Vorname", "VORNAME").replace("\n", "\r")),
   };
   for (const [name, bytes] of Object.entries(files)) {
-    assert.deepEqual({ [name]: readContactFile(bytes).entries.map(({ card }) => summary(card)) }, { [name]: [JURGEN] });
+    const encoding = name === "spaces" ? undefined : "windows-1252";
+    assert.deepEqual(
+      { [name]: readContactFile(bytes, encoding).entries.map(({ card }) => summary(card)) },
+      { [name]: [JURGEN] },
+    );
   }
+});
+
+test("a file that is not UTF-8 is refused until its encoding is chosen", () => {
+  const name = "\xc8\xe2\xe0\xed";
+  for (const text of [`Name,Email\n${name},a@a.test`, vCard(`FN:${name}`), vCard(`FN;CHARSET=ansi:${name}`)]) {
+    const bytes = Buffer.from(text, "latin1");
+    assert.throws(() => readContactFile(bytes), UnknownEncoding, text);
+    const titles = readContactFile(bytes, "windows-1251").entries.map(({ card }) => titleOf(card));
+    assert.deepEqual(titles, ["Иван"], text);
+  }
+});
+
+test("a vCard's own charset needs no choice, and an outdated one is ignored", () => {
+  for (const bytes of [
+    Buffer.from(vCard("FN;CHARSET=windows-1251:\xc8\xe2\xe0\xed"), "latin1"),
+    Buffer.from(`\xef\xbb\xbf${vCard("FN;CHARSET=windows-1251:\xc8\xe2\xe0\xed")}`, "latin1"),
+    Buffer.from(vCard("FN;CHARSET=windows-1251:Иван")),
+  ])
+    assert.deepEqual(
+      readContactFile(bytes).entries.map(({ card }) => titleOf(card)),
+      ["Иван"],
+    );
 });
 
 test("unknown columns and doubtful values are kept in the note", () => {

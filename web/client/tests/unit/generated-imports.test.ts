@@ -97,7 +97,6 @@ test("damaged contact files name the lines of the entries that are not imported"
   for (const [text, expected] of [
     ['Name,Email\n"A,a@a.test\nB",b@a.test', "2 quote"],
     ["A,a@a.test\nName,Email\nB,b@a.test", "1 headings"],
-    ["Name,Email\nJ\xf6rg,a@a.test\n\xc8\xe2\xe0\xed,b@a.test", "3 encoding"],
     ["BEGIN:VCARD\nFN:A\nEND:VCARD\nFN:B\nEND:VCARD", "4 noStart"],
     ["BEGIN:VCARD\nVERSION:3.0\nFN:A\nVERSION:3.0\nFN:B\nEND:VCARD", "1 cutOff,4 noStart"],
   ] as const)

@@ -1,4 +1,5 @@
 /** Import of accounts from a CSV file, which the server parses. */
+import { ENCODINGS } from "../../../text-encoding.ts";
 import type { AccountFileRow, ImportedAccount, ImportOutcome } from "../../api-types.ts";
 import {
   type Action,
@@ -18,8 +19,6 @@ import { Warnings } from "../parts/notices.tsx";
 const BATCH_ROWS = 50;
 
 const RESULTS = ["failed", "added", "updated", "unchanged", "skipped"] as const;
-
-const ENCODINGS = ["windows-1252", "windows-1250", "windows-1251", "macintosh", "shift_jis", "gbk", "big5", "euc-kr"];
 
 type ReportRow = AccountFileRow & ImportOutcome;
 
@@ -47,7 +46,7 @@ export function importAccounts(): Action {
         label: "Encoding",
         optional: true,
         placeholder: "UTF-8",
-        options: ENCODINGS,
+        options: Object.keys(ENCODINGS),
         hint: "Needed only if the file is not Unicode. In Western Europe and America, Excel's plain CSV is windows-1252.",
       },
       {
