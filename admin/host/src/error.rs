@@ -6,7 +6,7 @@ use mailrook_mailauth::DkimKeyError;
 use mailrook_net::PoolOverloaded;
 use mailrook_sieve_store::SieveError;
 use mailrook_store_api::{StoreError, meta::MetaRefusal};
-use mailrook_types::{FeatureDisabled, UnexpectedReply};
+use mailrook_types::UnexpectedReply;
 use thiserror::Error;
 
 /// Failure of a request.
@@ -46,12 +46,6 @@ impl From<StoreError> for AdminError {
 impl From<UnexpectedReply> for AdminError {
     fn from(error: UnexpectedReply) -> AdminError {
         AdminError::Internal(error.to_string())
-    }
-}
-
-impl From<FeatureDisabled> for AdminError {
-    fn from(disabled: FeatureDisabled) -> AdminError {
-        AdminError::Refused(disabled.to_string())
     }
 }
 

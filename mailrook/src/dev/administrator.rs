@@ -25,7 +25,7 @@ pub struct Administrator {
 }
 
 /// Returns the API token from an earlier run, or creates a new one. A failure is only logged,
-/// because data of an older feature level cannot hold tokens.
+/// because mail works without the console.
 pub async fn obtain(sender: &RequestSender<'_>, folder: &Path) -> Option<Administrator> {
     let token_file = folder.join("console.token");
     match stored_or_new_token(sender, &token_file).await {

@@ -15,8 +15,8 @@ use mailrook_shard::{
     shard_query::{self, EmailsNotIndexed},
 };
 use mailrook_types::{
-    AccountId, BlobHash, Feature, FeatureDisabled, Flags, Keyword, MailboxId, MailboxName,
-    MessageId, ModSeq, SpecialUse, SystemFlags, ThreadId, Timestamp, Uid, UidSet,
+    AccountId, BlobHash, Flags, Keyword, MailboxId, MailboxName, MessageId, ModSeq, SpecialUse,
+    SystemFlags, ThreadId, Timestamp, Uid, UidSet,
 };
 use tokio::sync::watch;
 
@@ -218,10 +218,6 @@ pub trait Mailstore: Send + Sync + 'static {
     /// Subscribes to changes of an account.
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch>;
 
-    /// True if the cluster has reached the feature's level. The feature must not be used before
-    /// that. The level never decreases.
-    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool>;
-
     /// Refuses an upload of `bytes` while the account's expunged mail takes too much of the
     /// remaining disk space. [`Mailstore::append`] and [`Mailstore::replace`] check this themselves.
     fn check_upload(
@@ -414,15 +410,6 @@ impl AccountWatch {
 
 /// Typed wrappers for queries. They return `None` if the account or the mailbox does not exist.
 impl dyn Mailstore {
-    /// Like [`Mailstore::has_feature`], but returns the refusal for a feature that is not enabled.
-    pub async fn require(
-        &self,
-        feature: Feature,
-    ) -> Result<Result<(), FeatureDisabled>, StoreError> {
-        let is_enabled = self.has_feature(feature).await?;
-        Ok(is_enabled.then_some(()).ok_or(FeatureDisabled(feature)))
-    }
-
     /// Lists all mailboxes and subscriptions.
     pub async fn mailboxes(&self, account: AccountId) -> Result<Option<MailboxList>, StoreError> {
         let call = shard_query::mailboxes(account);

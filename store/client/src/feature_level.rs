@@ -59,7 +59,10 @@ impl StoreClient {
     }
 
     /// True if the cluster has reached the feature's level.
-    pub(crate) async fn is_enabled(&self, feature: Feature) -> Result<bool, StoreError> {
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn is_enabled(&self, feature: Feature) -> Result<bool, StoreError> {
         let needed = feature.level();
         Ok(self.inner.groups.feature_level_for(needed).await? >= needed)
     }

@@ -17,7 +17,7 @@ use mailrook_store_api::{
     OperationTracker, PreparedActions, Readback, RestoreRequest, SearchIndex, StoreError,
     StoreFuture, TierWait, WordMatches, budget::MemoryPool,
 };
-use mailrook_types::{AccountId, BlobHash, Call, Feature, MessageId, OperationId, UidSet};
+use mailrook_types::{AccountId, BlobHash, Call, MessageId, OperationId, UidSet};
 
 use crate::{
     StoreClient, account_load::answer_bytes, body_prefetch::Download, upload::StoredMessageParts,
@@ -480,10 +480,6 @@ impl Mailstore for StoreClient {
             let replica = self.inner.groups.local_replica(shard);
             replica.is_some_and(|group| group.status().role == mailrook_cluster::RaftRole::Leader)
         })
-    }
-
-    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
-        self.is_enabled(feature).boxed()
     }
 
     fn check_upload(

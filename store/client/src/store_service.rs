@@ -59,16 +59,15 @@ impl StoreClient {
                 let answer = answer_meta_query(&self.inner.groups, &group, &query).await?;
                 Ok(answer.map_err(GroupFailure::internal)?.encode().into())
             }
-            StoreRequestKind::Query => {
-                let query = ShardQuery::decode(&body).map_err(GroupFailure::internal)?;
+            StoreRequestKind::Query | StoreRequestKind::CoveredQuery => {
+                let head_bytes = if kind == StoreRequestKind::Query { 0 } else { 16 };
+                let query = ShardQuery::decode(body.get(head_bytes..).unwrap_or_default())
+                    .map_err(GroupFailure::internal)?;
                 if matches!(query, ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }) {
                     self.count_body_read();
                 }
                 let answer = answer_shard_query(&self.inner.groups, &group, &query).await?;
                 Ok(answer.map_err(GroupFailure::internal)?.encode().into())
-            }
-            StoreRequestKind::CoveredQuery => {
-                self.inner.groups.serve_covered_query(&group, body).await
             }
             StoreRequestKind::ProposeAndRead => {
                 self.inner.groups.serve_readback(&group, &body).await

@@ -45,7 +45,8 @@ pub(crate) enum StoreRequestKind {
     Watch,
     /// Request about leases on the directory.
     Lease,
-    /// Shard query that an earlier read barrier covers.
+    /// Shard query after a term and an index of 8 bytes each, which only release 0.5.0 sends. It
+    /// is answered as a [`StoreRequestKind::Query`], with a barrier of its own.
     CoveredQuery,
     /// Read of a chunk on this very replica, leader or not.
     InspectChunk,

@@ -43,7 +43,7 @@ use mailrook_store_api::{
     budget::MemoryPool, copy_body_range,
 };
 use mailrook_types::{
-    AccountId, BlobHash, Feature, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
+    AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
     feature::LEVEL_HIGHEST, millis,
 };
 use parking_lot::Mutex;
@@ -757,15 +757,6 @@ impl Mailstore for MemoryCluster {
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {
         async move { self.watch_now(account) }.boxed()
-    }
-
-    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
-        async move {
-            let settings = mailrook_meta::meta_query::cluster_settings();
-            let answer = AccountDirectory::query(self, settings.request).await?;
-            Ok(settings.decoder.decode(answer)?.feature_level >= feature.level())
-        }
-        .boxed()
     }
 }
 

@@ -185,7 +185,6 @@ mod tests {
         AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, MessageLocation,
         OperationTracker, PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture,
     };
-    use mailrook_types::Feature;
 
     use super::*;
     use crate::BodyReadAhead;
@@ -253,7 +252,6 @@ mod tests {
             query(AccountId, ShardQuery) -> ShardAnswer;
             read_body(AccountId, BlobHash, u32, u32) -> Bytes;
             watch_account(AccountId) -> AccountWatch;
-            has_feature(Feature) -> bool;
         }
     }
 

@@ -28,7 +28,7 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    AccountId, Address, BlobHash, Feature, NodeId, ShardId, StalledCall, StalledCallCause,
+    AccountId, Address, BlobHash, NodeId, ShardId, StalledCall, StalledCallCause,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -304,10 +304,6 @@ impl Mailstore for Stalling {
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {
         self.twin.watch_account(account)
-    }
-
-    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
-        self.twin.has_feature(feature)
     }
 }
 

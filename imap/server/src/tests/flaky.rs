@@ -23,8 +23,7 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    AccountId, BlobHash, Feature, FlagUpdate, Flags, MailboxName, MessageId, SystemFlags, Uid,
-    UidSet,
+    AccountId, BlobHash, FlagUpdate, Flags, MailboxName, MessageId, SystemFlags, Uid, UidSet,
 };
 use parking_lot::Mutex;
 
@@ -252,10 +251,6 @@ impl Mailstore for Flaky {
             Some(watch) => futures::future::ok(watch).boxed(),
             None => self.twin.watch_account(account),
         }
-    }
-
-    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
-        self.twin.has_feature(feature)
     }
 }
 

@@ -1,17 +1,8 @@
 //! Account queries that need no read barrier, because their session's
 //! [`SharedBarrier`] covers them.
-//!
-//! Body of a [`StoreRequestKind::CoveredQuery`], which only release 0.5.0 sends:
-//!
-//! ```text
-//! 0    term            u64, little-endian: the leader's term at the earlier barrier
-//! 8    applied index   u64, little-endian: of the sender's replica
-//! 16   query
-//! ```
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
 use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_kv::{KvError, decode};
 use mailrook_mailbox::{ShardAnswer, ShardQuery, execute_query};
@@ -27,11 +18,8 @@ use crate::{
     StoreClient,
     group_routes::CallTarget,
     read_offload::is_long_query,
-    wire::{self, GroupFailure, StoreRequestKind},
+    wire::{self, StoreRequestKind},
 };
-
-/// Length of the term and the applied index.
-const HEAD_BYTES: usize = 16;
 
 impl StoreClient {
     /// Sends a query about an account to the shard's leader.
@@ -92,22 +80,6 @@ impl GroupClient {
             }
         };
         Ok(answer.map_err(|error| KvError::Engine(error.to_string())))
-    }
-
-    /// Answers a [`StoreRequestKind::CoveredQuery`], after a barrier unless it is still covered.
-    pub(crate) async fn serve_covered_query(
-        &self,
-        group: &Arc<dyn ConsensusGroup>,
-        mut body: Bytes,
-    ) -> Result<Bytes, GroupFailure> {
-        if body.len() < HEAD_BYTES {
-            return Err(GroupFailure::internal("truncated query"));
-        }
-        let (term, applied_index) = (body.get_u64_le(), body.get_u64_le());
-        let query = ShardQuery::decode(&body).map_err(GroupFailure::internal)?;
-        let is_covered = self.is_still_covered(group, term, applied_index);
-        let answer = self.answer(group, &query, is_covered).await?;
-        Ok(answer.map_err(GroupFailure::internal)?.encode().into())
     }
 
     /// True if this node still leads in `term`, and has applied as much as the sender.

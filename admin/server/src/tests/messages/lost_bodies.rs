@@ -10,7 +10,7 @@ use mailrook_store_api::{
         ShardQuery,
     },
 };
-use mailrook_types::{BlobHash, Feature};
+use mailrook_types::BlobHash;
 
 use super::*;
 
@@ -54,10 +54,6 @@ impl Mailstore for LostBodies {
 
     fn search_index(&self) -> &SearchIndex {
         self.twin.search_index()
-    }
-
-    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
-        Mailstore::has_feature(&self.twin, feature)
     }
 
     fn watch_account(&self, _: AccountId) -> StoreFuture<'_, AccountWatch> {

@@ -1,7 +1,7 @@
 //! The client's view of the cluster's feature level.
 
 use mailrook_meta::MetaCommand;
-use mailrook_store_api::{AccountDirectory, Mailstore};
+use mailrook_store_api::AccountDirectory;
 use mailrook_store_client::StoreClientOptions;
 use mailrook_types::{Feature, feature::LEVEL_FLOOR};
 
@@ -20,7 +20,7 @@ async fn commands_up_to_the_floor_are_sent_at_any_level_and_a_raise_shows_despit
     let feature = Feature::CommonDefaults;
     for level in [LEVEL_FLOOR, feature.level()] {
         raise_level(&other, level).await;
-        assert_eq!(client.has_feature(feature).await.unwrap(), level == feature.level());
+        assert_eq!(client.is_enabled(feature).await.unwrap(), level == feature.level());
     }
     node.shutdown().await;
 }
