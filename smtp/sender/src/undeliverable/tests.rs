@@ -154,7 +154,8 @@ async fn holds_without_a_reason_never_expire() {
         cluster.enqueue(OutgoingMessage { envelope: envelope(), message, jobs }, None, None);
     let job = DeliveryJobId { message: queued.await.unwrap().message.unwrap(), number: 0 };
     cluster.change_jobs(SHARD, vec![job], DeliveryJobAction::Hold).await.unwrap();
-    expiry(&cluster, 0).run(day(40)).await.unwrap();
+    // The store has stamped the job with the real time.
+    expiry(&cluster, 0).run(Timestamp(Timestamp::now().0 + day(40).0)).await.unwrap();
     assert_eq!(cluster.summary(SHARD).await.unwrap().held, 1);
 }
 
