@@ -149,8 +149,9 @@ fn decode(bytes: &[u8], options: &FormatOptions) -> Result<String, String> {
     if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err("this is a spreadsheet or an archive; save the sheet as CSV".to_owned());
     }
-    let text = mailrook_net::decode_text(bytes, options.encoding)
-        .map_err(|error| format!("{error}, or specify --encoding, such as windows-1252"))?;
+    let text = mailrook_net::decode_text(bytes, options.encoding).map_err(|error| {
+        format!("{error}, or specify its encoding (--encoding), such as windows-1252")
+    })?;
     // DOS programs end a file with Ctrl-Z.
     Ok(text.trim_end_matches('\u{1a}').replace("\r\n", "\n").replace('\r', "\n"))
 }

@@ -16,6 +16,7 @@ export function ImportResult({ job, onRetry, onClose }: Props) {
   const encoding = useRef<HTMLSelectElement>(null);
   const names = new Intl.DisplayNames(language.value, { type: "language" });
   const progress = job.progress.value;
+  const asksEncoding = progress === null && job.undecoded.length > 0;
   const heading = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => heading.current?.focus(), []);
   return (
@@ -27,24 +28,24 @@ export function ImportResult({ job, onRetry, onClose }: Props) {
       {job.reports.value.map((report, index) => (
         <Report key={index} report={report} />
       ))}
+      {asksEncoding && (
+        <label>
+          {`${t("importEncoding")} (${job.undecoded.map(({ name }) => name).join(", ")})`}
+          <select ref={encoding}>
+            {Object.entries(ENCODINGS).map(([label, tags]) => (
+              <option key={label} value={label}>{`${label}: ${tags.map((tag) => names.of(tag)).join(", ")}`}</option>
+            ))}
+          </select>
+        </label>
+      )}
       {progress === null ? (
         <p class="buttons">
-          {job.undecoded.length > 0 && (
-            <>
-              <select ref={encoding} aria-label={t("importEncoding")}>
-                {Object.entries(ENCODINGS).map(([label, tags]) => (
-                  <option
-                    key={label}
-                    value={label}
-                  >{`${label}: ${tags.map((tag) => names.of(tag)).join(", ")}`}</option>
-                ))}
-              </select>
-              <button type="button" onClick={() => onRetry(job.undecoded, encoding.current?.value)}>
-                {t("tryAgain")}
-              </button>
-            </>
+          {asksEncoding && (
+            <button type="button" class="primary" onClick={() => onRetry(job.undecoded, encoding.current?.value)}>
+              {t("tryAgain")}
+            </button>
           )}
-          <button type="button" class="primary" onClick={onClose}>
+          <button type="button" class={asksEncoding ? "" : "primary"} onClick={onClose}>
             {t("done")}
           </button>
         </p>

@@ -247,7 +247,7 @@ test("a table that is not UTF-8 is imported once its encoding is chosen", { skip
   const buffer = Buffer.from("Name;E-Mail\n\xc8\xe2\xe0\xed;ivan@example.net", "latin1");
   await page.locator("main input[type=file]").setInputFiles({ name: "excel.csv", mimeType: "text/csv", buffer });
   await page.getByText("The file is not in UTF-8").waitFor();
-  await page.getByRole("combobox", { name: "Encoding" }).selectOption("windows-1251");
+  await page.getByRole("combobox", { name: "Encoding (excel.csv)" }).selectOption("windows-1251");
   await expectAccessible(page);
   await button("Try again").click();
   await page.getByText("Added: 1").waitFor();
