@@ -17,6 +17,14 @@ BINARY, ROOT, BASE_PORT = sys.argv[1], Path(sys.argv[2]), int(sys.argv[3])
 OLD = {name: BASE_PORT + n for n, name in enumerate(["smtp", "imap", "lmtp", "sieve", "relay"])}
 OLD["submission"] = OLD["smtp"]
 CONFIGURATION = f"--postfix {ROOT}/postfix --dovecot {ROOT}/dovecot"
+# The old site filters no spam, and bob's Junk has mail from the sender of all test messages.
+TRUSTED_LOOPBACK = """[[smtp_client]]
+preset = "gateway"
+networks = ["127.0.0.1"]
+hooks = false
+gateway = false
+senders_authenticated = true
+"""
 
 # Steps with each problem, so that one run shows all problems, and each only once.
 problems = {}
@@ -84,6 +92,8 @@ class Move:
 
 def follow_manual(move, stop_old_site):
     imap, sieve, lmtp = (f"plaintext://127.0.0.1:{OLD[it]}" for it in ["imap", "sieve", "lmtp"])
+    (ROOT / "clients.toml").write_text(TRUSTED_LOOPBACK)
+    move.run(f"config set --file {ROOT}/clients.toml --yes")
     move.run(
         f"backend add old --imap {imap} --managesieve {sieve} --lmtp {lmtp}"
         " --master-user master --password-stdin"
