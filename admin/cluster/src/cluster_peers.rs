@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 pub struct ClusterPeers {
     /// ID and name of this node.
     own: (NodeId, String),
-    book: Arc<MemberList>,
+    pub(crate) book: Arc<MemberList>,
     tls: Arc<TlsNetwork>,
 }
 

@@ -89,7 +89,7 @@ pub fn groups_without_quorum(view: &ClusterState, node: NodeId) -> Vec<ShardId> 
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use mailrook_cluster::{GroupStatus, RaftRole, ReplicationProgress};
     use mailrook_control::{FEATURE_LEVELS, NodeReport};
     use mailrook_store_api::meta::{ClusterSettings, NodeState};
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     /// One shard with three voters, led by n1; `reporting` lists the live ones. n3 is replaced.
-    fn cluster(reporting: &[u64]) -> ClusterState {
+    pub(crate) fn cluster(reporting: &[u64]) -> ClusterState {
         let record = |id| NodeRecord {
             id: NodeId(id),
             name: format!("n{id}"),

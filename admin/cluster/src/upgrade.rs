@@ -5,7 +5,7 @@
 
 mod timer;
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{UpcomingDefault, UpgradeStatus};
@@ -31,6 +31,8 @@ pub struct FeatureLevelUpgrade {
     pub local: LocalNode,
     /// Highest level that this node supports.
     pub level_max: u32,
+    /// File in which a standalone server remembers its level.
+    pub level_file: PathBuf,
 }
 
 impl FeatureLevelUpgrade {
@@ -126,6 +128,7 @@ impl FeatureLevelUpgrade {
         }
         let raise = meta_command::raise_feature_level(to);
         self.local.client.write(raise).await??;
+        self.remember_level(to).await;
         tracing::info!(level = to, "raised the feature level");
         Ok(())
     }

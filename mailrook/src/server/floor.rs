@@ -8,7 +8,6 @@ use std::{
 
 use mailrook_admin_cluster::ScrubService;
 use mailrook_config::Config;
-use mailrook_types::feature::LEVEL_FLOOR;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -36,10 +35,10 @@ impl StoreServices {
             starting.set_administration(Arc::downgrade(administration));
         }
         let retries = async {
-            let mut logged = Instant::now();
+            let (mut logged, floor) = (Instant::now(), upgrade.floor());
             loop {
                 let why = format!(
-                    "mail is deferred until the feature level rises to {LEVEL_FLOOR}: {obstacle}"
+                    "mail is deferred until the feature level rises to {floor}: {obstacle}"
                 );
                 if logged.elapsed() >= LOG_INTERVAL {
                     logged = Instant::now();

@@ -267,7 +267,8 @@ impl StoreServices {
 
     /// Access to the feature level.
     pub fn upgrade(&self) -> FeatureLevelUpgrade {
-        FeatureLevelUpgrade { local: self.local(), level_max: self.level_max }
+        let level_file = self.recovery.files().level_path();
+        FeatureLevelUpgrade { local: self.local(), level_max: self.level_max, level_file }
     }
 
     /// Waits for the directory, which may need other nodes.

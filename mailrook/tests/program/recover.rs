@@ -35,7 +35,7 @@ fn two_of_three_lost_are_recovered_as_the_emergency_page_says() {
 #[test]
 #[ignore = "needs --long"]
 fn two_of_three_lost_are_recovered_at_level_16() {
-    expect_level_16(&lose_two_of_three(machines_at_level_16()));
+    expect_level_16(&lose_two_of_three(at_level_16(Machines::new(3))));
 }
 
 fn lose_two_of_three(machines: Machines) -> Site {
@@ -141,7 +141,7 @@ fn all_reverted_at_one_moment_merge_what_they_lost() {
 #[test]
 #[ignore = "needs --long"]
 fn all_reverted_at_one_moment_merge_at_level_16() {
-    expect_level_16(&revert_at_one_moment(machines_at_level_16()));
+    expect_level_16(&revert_at_one_moment(at_level_16(Machines::new(3))));
 }
 
 fn revert_at_one_moment(machines: Machines) -> Site {
@@ -232,12 +232,7 @@ fn damaged_shard_of_a_running_server_is_restored_in_place() {
 fn damaged_directory_of_a_server_that_does_not_start_is_restored_in_place() {
     let mut site = start_standalone();
     site.machines.nodes[0].stop();
-    for path in files_below(&site.machines.data("n1/store/groups/0")) {
-        if path.extension().is_some_and(|end| end == "sst") || path.ends_with("CURRENT") {
-            fs::write(path, "damaged").unwrap();
-        }
-    }
-    site.machines.nodes[0].serve();
+    start_with_damaged_directory(&mut site);
     assert_eq!(site.machines.nodes[0].end(), Some(1));
     expect_refusal_without_key(&site, "Add --key");
     let said = site.recover("");
@@ -245,6 +240,82 @@ fn damaged_directory_of_a_server_that_does_not_start_is_restored_in_place() {
     site.machines.nodes[0].serve();
     site.check();
     expect_working_backups(&site);
+}
+
+#[test]
+fn server_keeps_its_level_if_only_the_directory_goes_back() {
+    let machines = Machines::new(1);
+    machines.nodes[0].make_standalone();
+    let mut site = lose_directory_after_upgrade(machines);
+    assert_eq!(site.machines.nodes[0].end(), Some(1));
+    recover_older_directory(&site);
+    site.machines.nodes[0].serve();
+    expect_default_of_level_17(&site);
+}
+
+#[test]
+fn cluster_keeps_its_level_if_only_the_directory_goes_back() {
+    let site = lose_directory_after_upgrade(Machines::new(1));
+    wait_until(TIMEOUT, "the stopped replica", || {
+        let log = site.node().log();
+        log.contains("cannot reopen the replica").then_some(()).ok_or(log)
+    })
+    .unwrap();
+    recover_older_directory(&site);
+    expect_default_of_level_17(&site);
+}
+
+/// Starts a node whose damaged directory was at level 17, and whose backup ends at level 16.
+fn lose_directory_after_upgrade(machines: Machines) -> Site {
+    let mut site = Site::start(at_level_16(machines), 1);
+    site.machines.nodes[0].stop();
+    let config = fs::read_to_string(site.node().config()).unwrap();
+    fs::write(site.node().config(), config.split_once("[backup]").unwrap().0).unwrap();
+    site.machines.nodes[0].serve();
+    site.node().until_started();
+    site.node().retry(&["cluster", "upgrade"]);
+    site.delete("first");
+    // This purges the log, from which the recovery would repeat the upgrade. It fails for the mail
+    // that was just deleted.
+    site.node().run(&["cluster", "erase-deleted", "--no-wait"]);
+    site.machines.nodes[0].stop();
+    fs::write(site.node().config(), config).unwrap();
+    start_with_damaged_directory(&mut site);
+    site
+}
+
+fn start_with_damaged_directory(site: &mut Site) {
+    for path in files_below(&site.machines.data("n1/store/groups/0")) {
+        if path.extension().is_some_and(|end| end == "sst") || path.ends_with("CURRENT") {
+            fs::write(path, "damaged").unwrap();
+        }
+    }
+    site.machines.nodes[0].serve();
+}
+
+fn recover_older_directory(site: &Site) {
+    let (_, printed, said) = site.node().run(&words(&site.command("--yes")));
+    let output = printed + &said;
+    assert!(output.contains("that only the damaged copy"), "{output}");
+}
+
+/// Checks the first answer of the node: without the default, its sweep would erase kept mail.
+fn expect_default_of_level_17(site: &Site) {
+    let list = || site.node().json(&["autoexpunge", "list", "--json"]);
+    let ages = wait_until(TIMEOUT, "the end of startup", list).unwrap();
+    assert_eq!(ages[0]["keep_deleted_days"], 14, "{ages}");
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn replaced_cluster_takes_the_level_of_the_backup() {
+    let mut site = Site::start(at_level_16(Machines::new(2)), 1);
+    site.machines.kill(&[0]);
+    site.form(1..2);
+    site.node().until_status("holds an earlier site");
+    site.run(&site.command("--yes"));
+    site.check_mail();
+    expect_level_16(&site);
 }
 
 #[test]
@@ -295,17 +366,20 @@ fn lose_site_twice(count: u16) -> Site {
     site
 }
 
-/// Makes three machines. The first has the data of an upgraded cluster whose level is not raised yet.
-fn machines_at_level_16() -> Machines {
-    let mut machines = Machines::new(3);
+/// Gives the first machine the data of an upgraded site whose level is not raised yet.
+fn at_level_16(mut machines: Machines) -> Machines {
     machines.nodes[0].environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "16")];
-    machines.start(1);
+    match fs::read_to_string(machines.nodes[0].config()).unwrap().contains("[cluster]") {
+        true => machines.start(1),
+        false => machines.nodes[0].serve(),
+    }
     machines.nodes[0].stop();
     machines.nodes[0].environment.clear();
     // That variable makes a server keep root.
-    let data = machines.data("n1");
-    let changed = Command::new("chown").args(["-R", "--reference"]).args([&data, &data]).status();
-    assert!(changed.unwrap().success());
+    if rustix::process::geteuid().is_root() {
+        let mut chown = Command::new("chown");
+        assert!(chown.args(["-R", "nobody:"]).arg(machines.data("n1")).status().unwrap().success());
+    }
     machines
 }
 

@@ -245,6 +245,15 @@ impl MemberList {
         if is_unsaved { self.save() } else { Ok(()) }
     }
 
+    /// Forgets the feature level, because a restored site takes the place of this cluster.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn forget_feature_level(&self) -> Result<(), FileError> {
+        self.nodes.lock().feature_level = FIRST_LEVEL;
+        self.save()
+    }
+
     /// Checks that a version that supports levels up to `highest` can participate in the cluster.
     ///
     /// # Errors

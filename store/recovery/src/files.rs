@@ -7,6 +7,7 @@
 //! recovery/fork/SHARD                   the group's state at this node's takeover, until the merge
 //! recovery/return                       this node's latest return after a takeover
 //! recovery/merge/                       progress of its merge
+//! store/LEVEL                           highest feature level that a standalone server has reached
 //! ```
 
 use std::{
@@ -69,6 +70,12 @@ impl RecoveryFiles {
         self.work(plan).join("restored")
     }
 
+    /// File with the highest feature level that a standalone server has reached. It is part of the
+    /// store, so that a site which is restored as a whole keeps the level of its backup.
+    pub fn level_path(&self) -> PathBuf {
+        self.store.join("LEVEL")
+    }
+
     /// Applies a decision or a return that waits for the node's start. `open` opens the store.
     ///
     /// # Errors
@@ -84,6 +91,14 @@ impl RecoveryFiles {
             Some(record) if record.stage == Stage::Decided => record,
             other => return Ok(other),
         };
+        if record.plan.replaces_site {
+            // The level was that of the new cluster, of which nothing remains.
+            drop(fs::remove_file(self.level_path()));
+            if self.cluster.is_dir() {
+                let members = MemberList::open(self.cluster.join("nodes"), record.node);
+                members.and_then(|it| it.forget_feature_level()).map_err(RecoveryError::failed)?;
+            }
+        }
         if record.changes_store() {
             let mut store = open().map_err(RecoveryError::failed)?;
             let changed = self.change_store(&mut store, &record);
