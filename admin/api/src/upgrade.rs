@@ -17,6 +17,9 @@ pub struct UpgradeStatus {
     /// Defaults that begin when the level rises, unless an operator opts out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upcoming_defaults: Vec<UpcomingDefault>,
+    /// Defaults that stay off when the level rises, because an operator seems to have opted out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inferred_opt_outs: Vec<UpcomingDefault>,
 }
 
 /// Behaviour that a higher feature level turns on.

@@ -201,14 +201,15 @@ fn own(status: &ServerStatus) -> String {
 fn feature_level_line(status: &ServerStatus) -> Option<String> {
     let upgrade = status.upgrade.as_ref()?;
     let level = upgrade.feature_level;
+    let notices = mailrook_doctor::upcoming_default_notices(status);
     let mut text = match downgrade_window(upgrade) {
         Some(window) => format!("feature level: {level}; {window}\n  -> {UPGRADE_ADVICE}\n"),
-        None if status.cluster.is_none() || !upgrade.upcoming_defaults.is_empty() => {
+        None if status.cluster.is_none() || !notices.is_empty() => {
             format!("feature level: {level}\n")
         }
         None => return None,
     };
-    for (effect, advice) in mailrook_doctor::upcoming_default_notices(status) {
+    for (effect, advice) in notices {
         text += &format!("  {effect}\n  -> {advice}\n");
     }
     Some(text)

@@ -10,7 +10,7 @@ use std::{path::PathBuf, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_admin_api::{UpcomingDefault, UpgradeStatus};
 use mailrook_admin_host::AdminError;
-use mailrook_admin_server::{store_opt_outs, upcoming_defaults};
+use mailrook_admin_server::{UnsetDefaults, store_opt_outs};
 use mailrook_cluster::RaftRole;
 use mailrook_control::{ClusterState, NodeReport, fetch_cluster_state, node_records};
 use mailrook_store_api::{
@@ -45,19 +45,22 @@ impl FeatureLevelUpgrade {
             Some(to) => Some(timer::remaining(directory, to, delay, Timestamp::now()).await?),
             None => None,
         };
-        let mut upcoming = match level < self.level_max {
-            true => upcoming_defaults(directory).await?,
-            false => Vec::new(),
+        let mut unset = match level < self.level_max {
+            true => UnsetDefaults::read(directory).await?,
+            false => UnsetDefaults::default(),
         };
         // A standalone server neither rebalances nor adds shards.
-        upcoming.retain(|it| self.local.peers.is_some() || *it == UpcomingDefault::KeptMail);
+        for defaults in [&mut unset.upcoming, &mut unset.opt_outs] {
+            defaults.retain(|it| self.local.peers.is_some() || *it == UpcomingDefault::KeptMail);
+        }
         let ms = |time| millis(time).unsigned_abs();
         Ok(UpgradeStatus {
             feature_level: level,
             feature_level_possible: possible,
             upgrade_after_ms: ms(delay),
             remaining_ms: remaining.map(ms),
-            upcoming_defaults: upcoming,
+            upcoming_defaults: unset.upcoming,
+            inferred_opt_outs: unset.opt_outs,
         })
     }
 

@@ -27,8 +27,11 @@ pub fn downgrade_window(upgrade: &UpgradeStatus) -> Option<String> {
     })
 }
 
-/// Describes each default that begins when the level rises, with the command that opts out.
+/// Says which defaults begin when the level rises and which stay off, each with the command that
+/// changes that.
 pub fn upcoming_default_notices(status: &ServerStatus) -> Vec<(String, String)> {
+    let Some(upgrade) = &status.upgrade else { return Vec::new() };
+    let level = Feature::CommonDefaults.level();
     let groups = status.cluster.iter().flat_map(|cluster| &cluster.groups);
     let shards = match groups.filter(|group| group.shard != 0).count() {
         0 => "NUMBER".to_owned(),
@@ -49,13 +52,26 @@ pub fn upcoming_default_notices(status: &ServerStatus) -> Vec<(String, String)> 
                 format!("cluster set --shards {shards}"),
             ),
         };
-        let level = Feature::CommonDefaults.level();
         (
             format!("From feature level {level}, {effect}."),
             format!("To opt out, run `mailrook {command}`."),
         )
     };
-    status.upgrade.iter().flat_map(|upgrade| &upgrade.upcoming_defaults).map(notice).collect()
+    let opt_out = |default: &UpcomingDefault| {
+        let (name, command) = match default {
+            UpcomingDefault::KeptMail => {
+                ("Keeping deleted mail", "autoexpunge set --keep-deleted 14d")
+            }
+            UpcomingDefault::AutoRebalance => ("Rebalancing", "cluster set --auto-rebalance on"),
+            UpcomingDefault::AutoShards => ("Adding shards", "cluster set --shards auto"),
+        };
+        (
+            format!("{name} seems to have been turned off, and stays off at level {level}."),
+            format!("To turn it on, run `mailrook {command}`."),
+        )
+    };
+    let notices = upgrade.upcoming_defaults.iter().map(notice);
+    notices.chain(upgrade.inferred_opt_outs.iter().map(opt_out)).collect()
 }
 
 pub(super) fn judge(notes: &mut FindingsBuilder, status: &ServerStatus, upgrade: &UpgradeStatus) {
@@ -83,10 +99,13 @@ mod tests {
                 upgrade_after_ms: 259_200_000,
                 remaining_ms: Some(remaining_ms),
                 upcoming_defaults: vec![UpcomingDefault::KeptMail],
+                inferred_opt_outs: vec![UpcomingDefault::AutoShards],
             });
             let found = node::judge(&status);
             assert!(found.iter().any(|one| one.found.contains(text)), "{found:?}");
             assert!(found.iter().any(|one| one.found.contains("14 days")), "{found:?}");
+            assert!(found.iter().any(|one| one.found.contains("stays off")), "{found:?}");
+            assert!(format!("{found:?}").contains("cluster set --shards auto"), "{found:?}");
             assert_eq!(node::problems(&status), []);
         }
     }

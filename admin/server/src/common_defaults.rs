@@ -21,15 +21,19 @@ use crate::{
 
 /// Settings without a stored value, below the level.
 #[derive(Default)]
-struct UnsetDefaults {
-    /// Those that an operator has turned off.
-    opt_outs: Vec<UpcomingDefault>,
+pub struct UnsetDefaults {
+    /// Those that an operator seems to have turned off.
+    pub opt_outs: Vec<UpcomingDefault>,
     /// Those that the level turns on.
-    upcoming: Vec<UpcomingDefault>,
+    pub upcoming: Vec<UpcomingDefault>,
 }
 
 impl UnsetDefaults {
-    async fn read(directory: &dyn AccountDirectory) -> Result<UnsetDefaults, StoreError> {
+    /// Infers both lists from the stored settings.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn read(directory: &dyn AccountDirectory) -> Result<UnsetDefaults, StoreError> {
         let mut unset = UnsetDefaults::default();
         let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
         if level >= Feature::CommonDefaults.level() {
@@ -65,16 +69,6 @@ impl UnsetDefaults {
             false => self.upcoming.push(default),
         }
     }
-}
-
-/// Lists the defaults that begin when the feature level rises.
-///
-/// # Errors
-/// Fails if the directory is unavailable.
-pub async fn upcoming_defaults(
-    directory: &dyn AccountDirectory,
-) -> Result<Vec<UpcomingDefault>, StoreError> {
-    Ok(UnsetDefaults::read(directory).await?.upcoming)
 }
 
 /// Stores "off" for each default that an operator has turned off. Must precede a rise of the level.
@@ -160,15 +154,16 @@ mod tests {
                 store.command(MetaCommand::PutSetting { name, value }).await.unwrap();
             }
             let before = enabled(&store).await;
-            let announced = upcoming_defaults(&store).await.unwrap();
+            let UnsetDefaults { upcoming, opt_outs } = UnsetDefaults::read(&store).await.unwrap();
             store_opt_outs(&store).await.unwrap();
             assert_eq!(enabled(&store).await, before, "{settings:?}");
             store.write(meta_command::raise_feature_level(17)).await.unwrap().unwrap();
             let mut after = enabled(&store).await;
             assert_eq!(after, expected, "{settings:?}");
+            assert!(opt_outs.iter().all(|feature| !after.contains(feature)), "{settings:?}");
             after.retain(|feature| !before.contains(feature));
-            assert_eq!(after, announced, "{settings:?}");
-            assert_eq!(upcoming_defaults(&store).await.unwrap(), []);
+            assert_eq!(after, upcoming, "{settings:?}");
+            assert_eq!(UnsetDefaults::read(&store).await.unwrap().upcoming, []);
         }
     }
 }

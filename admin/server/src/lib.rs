@@ -91,7 +91,7 @@ pub use apply::unfinished_apply;
 pub use authenticator::{AdminAuthenticator, ConsoleSignOn};
 pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
 pub use cluster::UPGRADE_AFTER_MS;
-pub use common_defaults::{store_opt_outs, upcoming_defaults};
+pub use common_defaults::{UnsetDefaults, store_opt_outs};
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;
 pub use drafts::Drafts;
