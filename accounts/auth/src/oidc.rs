@@ -36,7 +36,7 @@ use crate::{
     login::log_unavailable,
     oidc_grant::{ClaimHash, ProviderGrant, SeenCredentials},
     refused_login_log::protocol,
-    subject_binding::{BindingRefusal, TokenSubject, check_subject},
+    subject_binding::{TokenSubject, check_subject, outcome_of},
     throttle_delay::wait_for_throttle,
 };
 
@@ -227,9 +227,8 @@ impl SingleSignOn {
         let subject = TokenSubject::IdToken(&identity.subject);
         let oauth = self.client.oauth_settings();
         let verdict = check_subject(&*browsers.directory, record.id, subject, oauth).await?;
-        // Bindings to another provider are reported by their number.
-        if verdict != Err(BindingRefusal::OtherProvider) {
-            self.client.record_binding(&identity.subject, verdict.is_ok());
+        if let Some(outcome) = outcome_of(&verdict) {
+            self.client.record_binding(&identity.subject, outcome);
         }
         if let Err(refusal) = verdict {
             self.refuse(&record, address, &refusal.to_string());

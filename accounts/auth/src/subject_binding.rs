@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_config::OauthConfig;
+use mailrook_oauth::BindingOutcome;
 use mailrook_shared_state::policies::{self as policies, Policy, Stored};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
@@ -80,6 +81,10 @@ pub(crate) enum BindingRefusal {
     OtherProvider,
     #[error("account is bound to a subject other than {0:?}")]
     OtherSubject(String),
+    #[error(
+        "account is bound to a subject other than {0:?} by another client; see oauth.subject_claim"
+    )]
+    OtherClient(String),
     #[error("subject {0:?} has been bound before")]
     UsedSubject(String),
     #[error("subject {0:?} is bound to another account")]
@@ -192,9 +197,11 @@ impl SubjectBinding {
         if own.as_deref() == Some(subject) || (is_shared && is_known) {
             return Ok(None);
         }
-        let is_taken = own.is_some() || (is_shared && other.is_some());
+        if is_shared && own.is_none() && other.is_some() {
+            return Err(BindingRefusal::OtherClient(subject.to_owned()));
+        }
         let is_admitted = self.admitted.iter().any(|admitted| admitted == subject);
-        if is_taken || !(is_admitted || self.admitted.is_empty()) {
+        if own.is_some() || !(is_admitted || self.admitted.is_empty()) {
             return Err(BindingRefusal::OtherSubject(subject.to_owned()));
         }
         *own = Some(subject.to_owned());
@@ -261,6 +268,17 @@ pub(crate) async fn check_subject(
     }
     let text = "cannot bind the account to its subject: too many concurrent updates";
     Err(StoreError::Unavailable(text.to_owned()))
+}
+
+/// Classifies a verdict for `status`; `None` for a binding to another provider, since those are
+/// reported by their number.
+pub(crate) fn outcome_of(verdict: &Result<(), BindingRefusal>) -> Option<BindingOutcome> {
+    match verdict {
+        Ok(()) => Some(BindingOutcome::Admitted),
+        Err(BindingRefusal::OtherProvider) => None,
+        Err(BindingRefusal::OtherClient(_)) => Some(BindingOutcome::DiffersByClient),
+        Err(_) => Some(BindingOutcome::Refused),
+    }
 }
 
 /// Names a tombstone by a hash, so that it keeps no personal data of a removed account.

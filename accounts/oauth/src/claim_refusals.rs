@@ -20,11 +20,30 @@ const REMEMBERED_MAX: usize = 1_000;
 /// Time after the last refusal for which a user counts.
 const LIFETIME: Duration = Duration::from_secs(3600);
 
+/// Problem after a refusal for `oauth.subject_claim`, which has a default that nobody chose.
+const SUBJECT_PROBLEM: &str = "in the last hour, a token had no subject, or another than its user \
+     has in the other client (webmail or mail program). Unless the address has a new owner, set \
+     oauth.subject_claim (default \"sub\") to a claim that is the same in all of a user's tokens, \
+     such as \"oid\" with Entra ID, restart all nodes, and run `mailrook account sso rebind --all`";
+
+/// Result of checking a token's subject against its account's binding.
+#[derive(Clone, Copy, Debug)]
+pub enum BindingOutcome {
+    /// The subject may log in.
+    Admitted,
+    /// The account is bound to another subject, but only by the other kind of token.
+    DiffersByClient,
+    /// The subject is refused for another reason.
+    Refused,
+}
+
 /// Time of each user's last refusal and the thing to check, by a hash of the user's identity.
 #[derive(Default)]
 pub(crate) struct ClaimRefusals {
     users: Mutex<HashMap<u64, (Instant, &'static str)>>,
     hasher: RandomState,
+    /// Time of the last [`SUBJECT_PROBLEM`]. Other logins go on beside it, so none clears it.
+    subject_refused: Mutex<Option<Instant>>,
 }
 
 impl ClaimRefusals {
@@ -37,6 +56,9 @@ impl ClaimRefusals {
     ) {
         match result {
             Ok(_) => self.users.lock().clear(),
+            Err(TokenRefusal::NoSubject) if settings.subject_claim_name() == "sub" => {
+                *self.subject_refused.lock() = Some(Instant::now());
+            }
             Err(refusal) => {
                 if let Some(setting) = setting_of(*refusal) {
                     let user = (claims.get("sub")).or_else(|| claims.get(&settings.account_claim));
@@ -73,12 +95,13 @@ impl ClaimRefusals {
     }
 
     /// Records whether an account's binding has admitted a user.
-    pub(crate) fn record_binding(&self, user: &str, is_admitted: bool) {
+    pub(crate) fn record_binding(&self, user: &str, outcome: BindingOutcome) {
         let step = "whether the provider has new subjects for all users, and only then run \
                     `mailrook account sso rebind --all`";
-        match is_admitted {
-            true => self.users.lock().clear(),
-            false => self.add(user, step),
+        match outcome {
+            BindingOutcome::Admitted => self.users.lock().clear(),
+            BindingOutcome::DiffersByClient => *self.subject_refused.lock() = Some(Instant::now()),
+            BindingOutcome::Refused => self.add(user, step),
         }
     }
 
@@ -91,8 +114,14 @@ impl ClaimRefusals {
         }
     }
 
-    /// Describes the refusals and the cause of the last, if several users are affected.
+    /// Describes the refusals that an operator should know of.
     pub(crate) fn problem(&self) -> Option<String> {
+        let is_recent = self.subject_refused.lock().is_some_and(|at| at.elapsed() < LIFETIME);
+        self.refused_users().or_else(|| is_recent.then(|| SUBJECT_PROBLEM.to_owned()))
+    }
+
+    /// Describes the refusals and the cause of the last, if several users are affected.
+    fn refused_users(&self) -> Option<String> {
         let users = self.users.lock();
         let (_, setting) = users.values().max()?;
         let recent = users.values().filter(|(at, _)| at.elapsed() < LIFETIME);

@@ -30,6 +30,7 @@ mod oidc;
 mod request_slots;
 mod verifier;
 
+pub use claim_refusals::BindingOutcome;
 pub use claims::{CLOCK_LEEWAY, SUBJECT_BYTES_MAX, TokenIdentity, TokenRefusal};
 pub use discovery::{ProviderDiscovery, ProviderMetadata};
 pub use keys::{JwtKeySet, JwtKeySetError, KEYS_BYTES_MAX};

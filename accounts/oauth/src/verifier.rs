@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::{
     TokenIdentity, TokenRefusal,
-    claim_refusals::ClaimRefusals,
+    claim_refusals::{BindingOutcome, ClaimRefusals},
     claims::{self, ClaimsSource},
     discovery::discovery_url,
     introspection::IntrospectionClient,
@@ -120,8 +120,8 @@ impl TokenVerifier {
     }
 
     /// Records whether an account's binding has admitted the user of a verified token.
-    pub fn record_binding(&self, user: &str, is_admitted: bool) {
-        self.binding_refusals.record_binding(user, is_admitted);
+    pub fn record_binding(&self, user: &str, outcome: BindingOutcome) {
+        self.binding_refusals.record_binding(user, outcome);
     }
 
     /// Table `[oauth]`.

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     LoginClient,
     refused_login_log::log_refused_login_as,
-    subject_binding::{BindingRefusal, TokenSubject, check_subject},
+    subject_binding::{TokenSubject, check_subject, outcome_of},
 };
 
 impl LoginDriver {
@@ -86,10 +86,9 @@ impl LoginDriver {
         let subject = TokenSubject::AccessToken(identity.subject.as_deref());
         let verdict = check_subject(directory, account, subject, tokens.settings()).await;
         let verdict = verdict.map_err(|error| log_unavailable(&error))?;
-        // Bindings to another provider are reported by their number.
-        if verdict != Err(BindingRefusal::OtherProvider) {
+        if let Some(outcome) = outcome_of(&verdict) {
             let user = identity.subject.as_ref().unwrap_or(&identity.account);
-            tokens.record_binding(user, verdict.is_ok());
+            tokens.record_binding(user, outcome);
         }
         let Err(refusal) = verdict else {
             return found;

@@ -134,9 +134,31 @@ async fn configured_subject_claim_binds_both_kinds_of_token() {
     let oauth = OauthConfig { subject_claim: Some("sub".to_owned()), ..rig.issuer.settings() };
     assert_eq!(rig.sign_in_as(USER, "s").await, None);
     let other = rig.check(USER, TokenSubject::AccessToken(Some("t")), &oauth);
-    assert_eq!(other.await, Err(BindingRefusal::OtherSubject("t".into())));
+    assert_eq!(other.await, Err(BindingRefusal::OtherClient("t".into())));
     let same = rig.check(USER, TokenSubject::AccessToken(Some("s")), &oauth);
     assert_eq!(same.await, Ok(()));
+}
+
+#[tokio::test]
+async fn one_token_refused_for_its_sub_is_reported_beside_working_logins() {
+    let rig = Rig::new().await;
+    let oauth = OauthConfig { subject_claim: Some("sub".to_owned()), ..rig.issuer.settings() };
+    assert_eq!(rig.sign_in_as(USER, "s").await, None);
+    for refused in [Some("t"), None] {
+        let verifier = Arc::new(TokenVerifier::new(oauth.clone()).unwrap());
+        let logins =
+            LoginServices { tokens: Some(Arc::clone(&verifier)), ..rig.front.services.clone() };
+        let store = Arc::new(rig.front.cluster.clone());
+        let web = BrowserLogins::new(logins, store.clone(), store, Arc::default());
+        for subject in [refused, Some("s")] {
+            let mut claims = rig.issuer.claims(USER);
+            claims["sub"] = json!(subject);
+            let login = web.user_of_token(&rig.key.sign(&claims), None).await;
+            assert_eq!(login.is_ok(), subject != refused);
+        }
+        let problem = verifier.probe().await.unwrap();
+        assert!(problem.contains("set oauth.subject_claim"), "{problem}");
+    }
 }
 
 #[tokio::test]

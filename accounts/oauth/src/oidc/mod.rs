@@ -30,7 +30,7 @@ use self::{
 use crate::{
     HttpUrl, ProviderDiscovery, ProviderMetadata, TokenRefusal, TokenVerificationError,
     TokenVerifierSetupError,
-    claim_refusals::ClaimRefusals,
+    claim_refusals::{BindingOutcome, ClaimRefusals},
     claims::{check_required_claims, email_verified, is_account_verified, subject},
     http::FetchRequest,
     introspection::{ClientSecret, basic_authorization},
@@ -211,8 +211,8 @@ impl OidcClient {
     }
 
     /// Records whether an account's binding has admitted the user of a verified token.
-    pub fn record_binding(&self, user: &str, is_admitted: bool) {
-        self.binding_refusals.record_binding(user, is_admitted);
+    pub fn record_binding(&self, user: &str, outcome: BindingOutcome) {
+        self.binding_refusals.record_binding(user, outcome);
     }
 
     /// Returns the URL at which the user signs in (OpenID Connect Core §3.1.2.1). With
