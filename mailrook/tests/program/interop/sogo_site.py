@@ -8,6 +8,7 @@ import internet
 import machine
 import manual
 from machine import MAILROOK, PROVIDER, run, start_daemon, wait_for, write
+from server import LOOPBACK_CLIENT
 from sogo_client import CLIENT_ADDRESS, HOST
 
 PAGE = "accounts/sogo.md"
@@ -101,12 +102,7 @@ def configure_node(address: str) -> None:
         {manual.code("accounts/ldap-servers.md", 'preset = "openldap"')}
         timeout = "1m"
         {recipe}
-        [[smtp_client]]
-        preset = "gateway"
-        networks = ["127.0.0.0/8"]
-        hooks = false
-        gateway = false
-        senders_authenticated = true
+        {LOOPBACK_CLIENT}
     """
     write(f"/etc/mailrook/{address}.toml", config)
 
