@@ -80,7 +80,7 @@ impl Methods for PrincipalMethods {
                 "Principal/set" => self.set(arguments, context).await,
                 "Principal/query" => self.query(arguments, context).await,
                 "Principal/queryChanges" => self.query_changes(arguments, context).await,
-                name => share_notification::call(name, arguments, context),
+                name => share_notification::call(name, arguments, context).await,
             };
             Ok(vec![answer?])
         }

@@ -1,13 +1,12 @@
 //! `ShareNotification` (RFC 9670 §3). The server creates none, so the collection is always empty.
 //! Clients learn of a new share from the session object.
 
+use std::future::ready;
+
 use mailrook_jmap::{
-    Arguments, CallContext, ChangesArguments, GetArguments, Invocation, MethodError,
-    MethodErrorType, QueryArguments, QueryChangesArguments, SetArguments, SetError, SetErrorType,
-    collection::{
-        ObjectCondition, changes_response, digest_state, get_response, query_response,
-        unchanged_query_response,
-    },
+    Arguments, CallContext, Id, Invocation, MethodError, MethodErrorType, SetArguments, SetError,
+    SetErrorType,
+    collection::{ObjectCondition, digest_state, read_collection},
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -26,42 +25,25 @@ impl ObjectCondition for AnyCondition {
     }
 }
 
-pub(crate) fn call(
+pub(crate) async fn call(
     name: &str,
     mut arguments: Arguments,
     context: &CallContext,
 ) -> Result<Invocation, MethodError> {
-    let reply = match name {
-        "ShareNotification/get" => {
-            let get = GetArguments::take(&mut arguments, &context.limits)?;
-            context.account(&get.account_id)?;
-            Invocation::reply(name, &get_response(get, Vec::new()))
-        }
-        "ShareNotification/changes" => {
-            let changes = ChangesArguments::take(&mut arguments)?;
-            context.account(&changes.account_id)?;
-            Invocation::reply(name, &changes_response(changes, &[])?)
-        }
+    match name {
         "ShareNotification/set" => {
             let set = SetArguments::take(&mut arguments, &context.limits)?;
             context.account(&set.account_id)?;
             let forbidden = SetError::new(SetErrorType::Forbidden, "only destroy is supported");
             let unknown = SetError::new(SetErrorType::NotFound, "there is no such notification");
             let response = refuse_set(set, digest_state(&[]), &forbidden, &unknown)?;
-            Invocation::reply(name, &response)
+            arguments.finish()?;
+            Ok(Invocation::reply(name, &response))
         }
-        "ShareNotification/query" => {
-            let query = QueryArguments::<AnyCondition>::take(&mut arguments)?;
-            context.account(&query.account_id)?;
-            Invocation::reply(name, &query_response(query, Vec::new())?)
+        _ if name.starts_with("ShareNotification/") => {
+            let load = |id: Id| ready(context.account(&id).map(|_| Vec::new()));
+            read_collection::<AnyCondition, _>(name, arguments, &context.limits, load).await
         }
-        "ShareNotification/queryChanges" => {
-            let query = QueryChangesArguments::<AnyCondition>::take(&mut arguments)?;
-            context.account(&query.account_id)?;
-            Invocation::reply(name, &unchanged_query_response(query, &[])?)
-        }
-        _ => return Err(MethodErrorType::UnknownMethod.into()),
-    };
-    arguments.finish()?;
-    Ok(reply)
+        _ => Err(MethodErrorType::UnknownMethod.into()),
+    }
 }

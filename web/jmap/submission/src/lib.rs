@@ -26,7 +26,10 @@ mod tests;
 use std::sync::{Arc, atomic::AtomicU64};
 
 use futures::future::{BoxFuture, FutureExt};
-use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
+use mailrook_jmap::{
+    Arguments, CallContext, Id, Invocation, MethodError, MethodErrorType, Methods,
+    collection::read_collection,
+};
 use mailrook_jmap_mail::store_error;
 use mailrook_smtp_server::{DirectSubmission, SmtpServer, SubmissionRefusal};
 use mailrook_store_api::{
@@ -34,6 +37,8 @@ use mailrook_store_api::{
 };
 use mailrook_types::AccountId;
 use serde_json::{Value, json};
+
+use crate::{quota::QuotaCondition, submission::SubmissionCondition};
 
 pub use pending_undo::complete_interrupted_undos;
 pub use scheduled::ScheduledMail;
@@ -116,17 +121,17 @@ impl Methods for SubmissionMethods {
                 "Identity/get" => self.get_identities(arguments, context).await,
                 "Identity/changes" => self.identity_changes(arguments, context).await,
                 "Identity/set" => self.set_identities(arguments, context).await,
-                "EmailSubmission/get" => self.get_submissions(arguments, context).await,
-                "EmailSubmission/changes" => self.submission_changes(arguments, context).await,
-                "EmailSubmission/query" => self.query_submissions(arguments, context).await,
-                "EmailSubmission/queryChanges" => {
-                    self.submission_query_changes(arguments, context).await
-                }
                 "EmailSubmission/set" => return self.set_submissions(arguments, context).await,
-                "Quota/get" => self.get_quotas(arguments, context).await,
-                "Quota/changes" => self.quota_changes(arguments, context).await,
-                "Quota/query" => self.query_quotas(arguments, context).await,
-                "Quota/queryChanges" => self.quota_query_changes(arguments, context).await,
+                name if name.starts_with("EmailSubmission/") => {
+                    let (context, limits) = (&*context, &context.limits);
+                    let load = move |id: Id| self.submissions(context, id);
+                    read_collection::<SubmissionCondition, _>(name, arguments, limits, load).await
+                }
+                name if name.starts_with("Quota/") => {
+                    let (context, limits) = (&*context, &context.limits);
+                    let load = move |id: Id| self.quotas(context, id);
+                    read_collection::<QuotaCondition, _>(name, arguments, limits, load).await
+                }
                 _ => return Err(MethodErrorType::UnknownMethod.into()),
             };
             Ok(vec![answer?])

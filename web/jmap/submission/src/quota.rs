@@ -1,12 +1,6 @@
 //! Quotas of an account (RFC 9425): one for storage and one for message count, if limits are set.
 
-use mailrook_jmap::{
-    Arguments, CallContext, ChangesArguments, GetArguments, Id, Invocation, MethodError,
-    MethodErrorType, QueryArguments, QueryChangesArguments,
-    collection::{
-        ObjectCondition, changes_response, get_response, query_response, unchanged_query_response,
-    },
-};
+use mailrook_jmap::{CallContext, Id, MethodError, MethodErrorType, collection::ObjectCondition};
 use mailrook_jmap_mail::store_error;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -14,10 +8,9 @@ use serde_json::{Value, json};
 use crate::SubmissionMethods;
 
 /// Conditions of `Quota/query`.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[derive(Default)]
-struct QuotaCondition {
+pub(crate) struct QuotaCondition {
     name: Option<String>,
     scope: Option<String>,
     resource_type: Option<String>,
@@ -48,12 +41,12 @@ impl ObjectCondition for QuotaCondition {
 }
 
 impl SubmissionMethods {
-    async fn quotas(
+    pub(crate) async fn quotas(
         &self,
         context: &CallContext,
-        id: &Id,
+        id: Id,
     ) -> Result<Vec<(Id, Value)>, MethodError> {
-        let account = context.account(id)?;
+        let account = context.account(&id)?;
         let usage = self.mailstore.quota(account).await;
         let usage = usage.map_err(store_error)?;
         let usage = usage.ok_or(MethodErrorType::AccountNotFound)?;
@@ -69,53 +62,5 @@ impl SubmissionMethods {
         let storage = quota("storage", "octets", "Storage", bytes, limit.storage_bytes);
         let messages = quota("messages", "count", "Messages", usage.messages, limit.messages);
         Ok(storage.into_iter().chain(messages).collect())
-    }
-
-    pub(crate) async fn get_quotas(
-        &self,
-        mut arguments: Arguments,
-        context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let get = GetArguments::take(&mut arguments, &context.limits)?;
-        arguments.finish()?;
-        let quotas = self.quotas(context, &get.account_id).await?;
-        Ok(Invocation::reply("Quota/get", &get_response(get, quotas)))
-    }
-
-    pub(crate) async fn quota_changes(
-        &self,
-        mut arguments: Arguments,
-        context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let changes = ChangesArguments::take(&mut arguments)?;
-        arguments.finish()?;
-        let quotas = self.quotas(context, &changes.account_id).await?;
-        let response = changes_response(changes, &quotas)?;
-        Ok(Invocation::reply("Quota/changes", &response))
-    }
-
-    pub(crate) async fn query_quotas(
-        &self,
-        mut arguments: Arguments,
-        context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let query: QueryArguments<QuotaCondition> = QueryArguments::take(&mut arguments)?;
-        arguments.finish()?;
-        let quotas = self.quotas(context, &query.account_id).await?;
-        let response = query_response(query, quotas)?;
-        Ok(Invocation::reply("Quota/query", &response))
-    }
-
-    pub(crate) async fn quota_query_changes(
-        &self,
-        mut arguments: Arguments,
-        context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let query: QueryChangesArguments<QuotaCondition> =
-            QueryChangesArguments::take(&mut arguments)?;
-        arguments.finish()?;
-        let quotas = self.quotas(context, &query.account_id).await?;
-        let response = unchanged_query_response(query, &quotas)?;
-        Ok(Invocation::reply("Quota/queryChanges", &response))
     }
 }

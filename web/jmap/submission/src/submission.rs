@@ -4,13 +4,9 @@
 use std::collections::BTreeMap;
 
 use mailrook_jmap::{
-    Arguments, CallContext, ChangesArguments, GetArguments, Id, IdReference, Invocation,
-    MethodError, MethodErrorType, QueryArguments, QueryChangesArguments, SetArguments, SetError,
-    SetErrorType, SetResponse, UtcDate,
-    collection::{
-        ObjectCondition, changes_response, digest_state, get_response, query_response,
-        unchanged_query_response,
-    },
+    Arguments, CallContext, Id, IdReference, Invocation, MethodError, MethodErrorType,
+    SetArguments, SetError, SetErrorType, SetResponse, UtcDate,
+    collection::{ObjectCondition, digest_state},
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
 use mailrook_types::AccountId;
@@ -26,7 +22,7 @@ use crate::{
 /// Conditions of `EmailSubmission/query`.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct SubmissionCondition {
+pub(crate) struct SubmissionCondition {
     identity_ids: Option<Vec<Id>>,
     email_ids: Option<Vec<Id>>,
     thread_ids: Option<Vec<Id>>,
@@ -208,53 +204,13 @@ impl SubmissionMethods {
         self.held_submissions(account).list().await.map_err(store_error)
     }
 
-    pub(crate) async fn get_submissions(
+    /// Reads the delayed submissions as objects.
+    pub(crate) async fn submissions(
         &self,
-        mut arguments: Arguments,
         context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let get = GetArguments::take(&mut arguments, &context.limits)?;
-        arguments.finish()?;
-        let held = self.held(context.account(&get.account_id)?).await?;
-        let response = get_response(get, to_objects(&held));
-        Ok(Invocation::reply("EmailSubmission/get", &response))
-    }
-
-    pub(crate) async fn submission_changes(
-        &self,
-        mut arguments: Arguments,
-        context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let changes = ChangesArguments::take(&mut arguments)?;
-        arguments.finish()?;
-        let held = self.held(context.account(&changes.account_id)?).await?;
-        let response = changes_response(changes, &to_objects(&held))?;
-        Ok(Invocation::reply("EmailSubmission/changes", &response))
-    }
-
-    pub(crate) async fn query_submissions(
-        &self,
-        mut arguments: Arguments,
-        context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let query: QueryArguments<SubmissionCondition> = QueryArguments::take(&mut arguments)?;
-        arguments.finish()?;
-        let held = self.held(context.account(&query.account_id)?).await?;
-        let response = query_response(query, to_objects(&held))?;
-        Ok(Invocation::reply("EmailSubmission/query", &response))
-    }
-
-    pub(crate) async fn submission_query_changes(
-        &self,
-        mut arguments: Arguments,
-        context: &CallContext,
-    ) -> Result<Invocation, MethodError> {
-        let query: QueryChangesArguments<SubmissionCondition> =
-            QueryChangesArguments::take(&mut arguments)?;
-        arguments.finish()?;
-        let held = self.held(context.account(&query.account_id)?).await?;
-        let response = unchanged_query_response(query, &to_objects(&held))?;
-        Ok(Invocation::reply("EmailSubmission/queryChanges", &response))
+        id: Id,
+    ) -> Result<Vec<(Id, Value)>, MethodError> {
+        Ok(to_objects(&self.held(context.account(&id)?).await?))
     }
 }
 

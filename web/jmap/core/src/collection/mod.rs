@@ -5,7 +5,9 @@
 mod changes;
 mod get;
 mod query;
+mod read;
 
 pub use changes::{changes_response, digest_state};
 pub use get::get_response;
-pub use query::{ObjectCondition, query_response, unchanged_query_response};
+pub use query::{ObjectCondition, query_response};
+pub use read::read_collection;

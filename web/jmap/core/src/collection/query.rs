@@ -77,7 +77,7 @@ fn compare(one: &Value, other: &Value) -> Ordering {
 ///
 /// # Errors
 /// `cannotCalculateChanges` if any object has changed.
-pub fn unchanged_query_response<C: ObjectCondition>(
+pub(super) fn unchanged_query_response<C: ObjectCondition>(
     query: QueryChangesArguments<C>,
     all: &[(Id, Value)],
 ) -> Result<QueryChangesResponse, MethodError> {
