@@ -7,14 +7,16 @@ use mailrook_config::Config;
 use mailrook_dns::{DnsName, Resolve};
 use mailrook_mailauth::{MessageAuthenticator, SpfResult};
 use mailrook_types::{Address, Domain, ReversePath};
+use serde::{Deserialize, Serialize};
 
 use super::site::SourceAddresses;
 
 /// Number of domains that are checked at once.
 const CONCURRENT_CHECKS: usize = 16;
 
-/// Name and addresses by which remote hosts know a sending node.
-#[derive(Clone, Debug)]
+/// Name and addresses by which remote hosts know a sending node. Nodes exchange it as JSON, so
+/// fields may only be added.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OutboundIdentity {
     /// HELO name.
     pub hostname: String,

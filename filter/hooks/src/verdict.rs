@@ -39,7 +39,7 @@ pub struct CombinedChanges {
 /// Change of the recipients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecipientChange {
-    /// Adds a recipient.
+    /// Adds a recipient, under the same rules as at RCPT.
     Add {
         /// Address.
         address: Address,

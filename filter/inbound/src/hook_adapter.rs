@@ -1,9 +1,7 @@
 //! Adapter for external filters (`mailrook_hooks`).
 
 use mailrook_hooks::smtp_filter::{self as mail_filter, FilterResult, RecipientInfo};
-use mailrook_hooks::{
-    self as hooks, HookClientInfo, HookNote, HookSession, HookTlsInfo, MailFrom, RcptTo,
-};
+use mailrook_hooks::{HookClientInfo, HookNote, HookSession, HookTlsInfo, MailFrom, RcptTo};
 use mailrook_smtp_proto::{BodyType, MailCommand};
 use mailrook_types::Address;
 
@@ -94,16 +92,6 @@ pub(crate) fn quarantine_text(notes: &[HookNote]) -> Option<Box<str>> {
     let describe = |note: &HookNote| format!("{} ({})", note.hook, note.text);
     let hooks = Vec::from_iter(notes.iter().map(describe));
     (!hooks.is_empty()).then(|| hooks.join(", ").into())
-}
-
-/// Converts a change of the recipients.
-pub(crate) fn to_recipient_change(change: hooks::RecipientChange) -> mail_filter::RecipientChange {
-    match change {
-        hooks::RecipientChange::Add { address, notify } => {
-            mail_filter::RecipientChange::Add { address, notify }
-        }
-        hooks::RecipientChange::Remove(address) => mail_filter::RecipientChange::Remove(address),
-    }
 }
 
 /// Returns a hook's name as a single word.

@@ -351,8 +351,7 @@ async fn run_hooks(
             if changes.octets.is_some() {
                 instructions.replacement = changes.octets;
             }
-            instructions.recipient_changes =
-                changes.recipients.into_iter().map(hook_adapter::to_recipient_change).collect();
+            instructions.recipient_changes = changes.recipients;
             instructions.removed_by = changes.removed_by;
             instructions.reverse_path = changes.reverse_path;
             Ok(assessment)

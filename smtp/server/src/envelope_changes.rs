@@ -7,7 +7,10 @@
 
 use std::{mem, slice};
 
-use mailrook_hooks::smtp_filter::{DeliveryInstructions, RecipientChange, SenderAuthentication};
+use mailrook_hooks::{
+    RecipientChange,
+    smtp_filter::{DeliveryInstructions, SenderAuthentication},
+};
 use mailrook_smtp_proto::{
     EnhancedCode, ForwardPath, MailCommand, NotifyParameter, ReplyCode, SmtpReply,
 };

@@ -23,7 +23,7 @@ pub use session::{
     EarlyTalk, FilterResult, FilterSession, HelloInfo, ReceivedMessage, RecipientInfo,
     SmtpConnectionInfo, SmtpFilter,
 };
-pub use verdict::{DeliveryInstructions, MessageVerdict, RecipientChange, SenderAuthentication};
+pub use verdict::{DeliveryInstructions, MessageVerdict, SenderAuthentication};
 
 /// Header field that records the filter's result, or that the message was not filtered. It uses
 /// SpamAssassin's field name, which clients and Sieve scripts recognise.

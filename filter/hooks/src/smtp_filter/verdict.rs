@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mailrook_mailauth::AuthenticationResults;
-use mailrook_smtp_proto::{NotifyParameter, SmtpReply};
-use mailrook_types::{AccountId, Address, ReversePath};
+use mailrook_smtp_proto::SmtpReply;
+use mailrook_types::{AccountId, ReversePath};
+
+use crate::RecipientChange;
 
 /// Verdict of the filter on a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,20 +22,6 @@ pub enum MessageVerdict {
     Refuse(SmtpReply),
     /// Accept the message and silently discard it. Contains the filter's name, for the trace.
     Discard(String),
-}
-
-/// Change of a message's recipients.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RecipientChange {
-    /// Add a recipient, under the same rules as at RCPT.
-    Add {
-        /// Address of the recipient.
-        address: Address,
-        /// DSN `NOTIFY` parameter for this recipient.
-        notify: Option<NotifyParameter>,
-    },
-    /// Remove a recipient.
-    Remove(Address),
 }
 
 /// Instructions for the delivery of a message.

@@ -4,7 +4,6 @@
 //! nodes do not count as senders, so they never wait for each other.
 
 use std::{
-    net::IpAddr,
     path::PathBuf,
     sync::{
         Arc,
@@ -42,16 +41,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// because one domain's DNS is broken.
 const UNDECIDED_MAX: Duration = Duration::from_secs(3_600);
 
-/// Request for a node's [`SenderReport`], which is null unless it is an established sender.
+/// Request for a node's [`OutboundIdentity`], which is null unless it is an established sender.
 #[derive(Serialize, Deserialize)]
 pub struct SenderRequest {}
-
-/// Wire format of an [`OutboundIdentity`], as JSON. Fields may only be added.
-#[derive(Serialize, Deserialize)]
-pub struct SenderReport {
-    hostname: String,
-    addresses: Vec<IpAddr>,
-}
 
 /// Standby of this node's queue runner.
 pub struct SpfStandby {
@@ -99,15 +91,13 @@ impl SpfStandby {
     }
 
     /// Answers a [`SenderRequest`].
-    pub async fn report(&self, server: &RunningServer) -> Option<SenderReport> {
+    pub async fn report(&self, server: &RunningServer) -> Option<OutboundIdentity> {
         let config = server.config.read().clone();
         let is_sending = config.outgoing.send && server.not_ready_because().is_empty();
         if !is_sending || self.is_new.load(Ordering::Relaxed) {
             return None;
         }
-        let OutboundIdentity { hostname, addresses } =
-            OutboundIdentity::find(&config, &*self.dns).await;
-        Some(SenderReport { hostname, addresses })
+        Some(OutboundIdentity::find(&config, &*self.dns).await)
     }
 
     /// Describes the standby for `status`.
@@ -150,8 +140,5 @@ impl SpfStandby {
 
 async fn fetch_sender(store: &LocalNode, node: NodeId) -> Option<OutboundIdentity> {
     let request = SenderRequest {};
-    let report: Option<SenderReport> =
-        call_peer(&store.network, node, PeerService::Sender, &request, PEER_TIMEOUT).await.ok()?;
-    let SenderReport { hostname, addresses } = report?;
-    Some(OutboundIdentity { hostname, addresses })
+    call_peer(&store.network, node, PeerService::Sender, &request, PEER_TIMEOUT).await.ok()?
 }

@@ -11,9 +11,10 @@ use super::{
     rig::{Client, Rig},
     submission::user,
 };
+use mailrook_hooks::RecipientChange;
 use mailrook_hooks::smtp_filter::{
     self as mail_filter, DeliveryInstructions, FilterSession, MessageVerdict, ReceivedMessage,
-    RecipientChange, SmtpFilter,
+    SmtpFilter,
 };
 
 const ONE: &str = "user1@example.test";
