@@ -1,22 +1,24 @@
 //! The check of a new mailbox's name. The store accepts more, so that existing mailboxes stay usable,
 //! and migration, import and restore lose no mail.
 
-use std::fmt;
-
 use mailrook_sharing::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
 use mailrook_types::MailboxName;
 use mailrook_types::dot_levels::{DOT_LEVEL_TEXT, has_dot_level};
+use thiserror::Error;
 
 use crate::NamespaceLayout;
 
 /// Reason why a new mailbox cannot have a name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NewNameError {
     /// A level is `.` or `..`.
+    #[error("{}", DOT_LEVEL_TEXT)]
     DotLevel,
     /// The mailbox would hide other users' mailboxes.
+    #[error("{}", RESERVED_NAME_TEXT)]
     Reserved,
     /// IMAP clients could not use the name with the account's namespaces, for this reason.
+    #[error("{0}")]
     Layout(String),
 }
 
@@ -49,15 +51,3 @@ pub fn parse_new_parent(text: &str) -> Result<MailboxName, String> {
     check_new_parent(&name, None).map_err(|why| why.to_string())?;
     Ok(name)
 }
-
-impl fmt::Display for NewNameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            NewNameError::DotLevel => DOT_LEVEL_TEXT,
-            NewNameError::Reserved => RESERVED_NAME_TEXT,
-            NewNameError::Layout(text) => text,
-        })
-    }
-}
-
-impl std::error::Error for NewNameError {}

@@ -1,6 +1,6 @@
 //! Results of a run.
 
-use std::fmt;
+use thiserror::Error;
 
 use crate::{Action, Need};
 
@@ -48,7 +48,8 @@ pub struct DuplicateRecord {
 }
 
 /// Failure of a script. Displays as `script "name", line 3: cause`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("script {script:?}, line {line}: {message}")]
 pub struct RuntimeError {
     /// Index in the chain of the script that failed, directly or in an `include`.
     pub chain_index: usize,
@@ -59,15 +60,6 @@ pub struct RuntimeError {
     /// Cause, on one line.
     pub message: String,
 }
-
-impl fmt::Display for RuntimeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (script, line) = (&self.script, self.line);
-        write!(f, "script {script:?}, line {line}: {}", self.message)
-    }
-}
-
-impl std::error::Error for RuntimeError {}
 
 /// Test or action that a run evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]

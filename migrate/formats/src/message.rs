@@ -4,6 +4,7 @@ use std::{fmt, path::Path};
 
 use mailrook_types::{SpecialUse, SystemFlags, Timestamp, Uid, UidValidity};
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 /// Hierarchy levels of a folder's name, in UTF-8 unless the files are wrongly encoded. There are
 /// none for the root of a Maildir and for a single mbox file.
@@ -82,7 +83,8 @@ pub enum Entry {
 }
 
 /// Problem with a file, a folder or a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Error)]
+#[error("{location}: {reason}")]
 pub struct Problem {
     /// Path or name, with the position if there is one.
     pub location: String,
@@ -99,14 +101,6 @@ impl Problem {
     /// Builds a problem report from a location and a reason.
     pub fn new(location: impl fmt::Display, reason: impl fmt::Display) -> Problem {
         Problem { location: location.to_string(), reason: reason.to_string() }
-    }
-}
-
-impl std::error::Error for Problem {}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.location, self.reason)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{borrow::Borrow, collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 /// Maximum length of a creation id. The client aerc uses a new mailbox's name as its creation id.
 const CREATION_ID_BYTES_MAX: usize = 1_024;
@@ -14,16 +15,9 @@ const CREATION_ID_BYTES_MAX: usize = 1_024;
 pub struct Id(Box<str>);
 
 /// The string is not a valid id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("an id must have 1 to 255 characters from A-Z, a-z, 0-9, \"-\" and \"_\"")]
 pub struct InvalidId;
-
-impl fmt::Display for InvalidId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an id must have 1 to 255 characters from A-Z, a-z, 0-9, \"-\" and \"_\"")
-    }
-}
-
-impl std::error::Error for InvalidId {}
 
 impl Id {
     /// Validates an id.
