@@ -130,11 +130,6 @@ impl AdminEntryPoint {
     }
 
     /// Handles one request with only the permissions of the caller's grant.
-    pub async fn handle_as(&self, grant: &RoleGrant, request: AdminRequest) -> AdminResult {
-        self.handle_for(None, None, grant, request).await
-    }
-
-    /// Like [`Self::handle_as`], with the caller's name and account.
     pub(super) async fn handle_for(
         &self,
         name: Option<&str>,

@@ -130,7 +130,7 @@ async fn submit(store: MemoryCluster, runner: QueueRunnerHandle, session: usize,
         let message = Arc::clone(&mail.message);
         let queued = store.enqueue(mail, None, wish).await.expect("queued");
         if let Some(claimed) = queued.claimed {
-            runner.accept_jobs_with_message(queued.shard, claimed, asked, message);
+            runner.accept_jobs(queued.shard, claimed, asked, Some(message));
         }
     }
 }

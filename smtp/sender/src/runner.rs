@@ -246,26 +246,15 @@ impl QueueRunnerHandle {
 
     /// Accepts jobs that the store granted for a [request](QueueRunnerHandle::claim_request) sent
     /// no earlier than `asked`. Returns false for an unknown shard or during shutdown; the lease
-    /// then expires and another runner claims the jobs.
-    pub fn accept_jobs(&self, shard: ShardId, claimed: ClaimedJobBatch, asked: Instant) -> bool {
-        self.send_to_worker(shard, GrantedJobs { claimed, requested_at: asked, message: None })
-    }
-
-    /// Like [`Self::accept_jobs`], with the queued message, which then need not be read from the store.
-    pub fn accept_jobs_with_message(
+    /// then expires and another runner claims the jobs. Without `message`, it is read from the store.
+    pub fn accept_jobs(
         &self,
         shard: ShardId,
         claimed: ClaimedJobBatch,
         asked: Instant,
-        message: Arc<PreparedMessage>,
+        message: Option<Arc<PreparedMessage>>,
     ) -> bool {
-        self.send_to_worker(
-            shard,
-            GrantedJobs { claimed, requested_at: asked, message: Some(message) },
-        )
-    }
-
-    fn send_to_worker(&self, shard: ShardId, granted: GrantedJobs) -> bool {
+        let granted = GrantedJobs { claimed, requested_at: asked, message };
         let keepers = self.0.shard_workers.lock();
         keepers.get(&shard).is_some_and(|worker| worker.send(granted).is_ok())
     }

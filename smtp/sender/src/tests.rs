@@ -76,13 +76,13 @@ async fn what_is_queued_here_goes_at_once() {
     let (runner, _) = rig.runner(100);
     let handle = runner.handle();
     eventually(TIMEOUT, "the shard is known", async || {
-        handle.accept_jobs(SHARD, ClaimedJobBatch::default(), Instant::now())
+        handle.accept_jobs(SHARD, ClaimedJobBatch::default(), Instant::now(), None)
     })
     .await;
     let (request, asked) = (handle.claim_request(), Instant::now());
     let queued = rig.store.enqueue(rig.mail(&["a@one.test"]), None, request);
     let claimed = queued.await.unwrap().claimed.unwrap();
-    assert!(handle.accept_jobs(SHARD, claimed, asked));
+    assert!(handle.accept_jobs(SHARD, claimed, asked, None));
     rig.until_empty().await;
     assert_eq!(handle.active_jobs(), 0);
 }
@@ -412,7 +412,7 @@ async fn what_comes_while_a_runner_stops_goes_back_too() {
     // The answer to an earlier request.
     let queued = rig.store.enqueue(rig.mail(&["a@one.test"]), None, request);
     let claimed = queued.await.unwrap().claimed.unwrap();
-    assert!(handle.accept_jobs(SHARD, claimed, asked));
+    assert!(handle.accept_jobs(SHARD, claimed, asked, None));
     eventually(TIMEOUT, "it is free at once", async || {
         let summary = rig.summary().await;
         let mut destinations = summary.destinations.iter();

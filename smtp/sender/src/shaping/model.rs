@@ -343,7 +343,7 @@ impl Site {
         let (runner, asked) = (self.nodes[node].0.handle(), Instant::now());
         let claim = runner.claim_request_for(&mail);
         if let Some(claimed) = self.store.enqueue(mail, None, claim).await.unwrap().claimed {
-            assert!(runner.accept_jobs(SHARD, claimed, asked));
+            assert!(runner.accept_jobs(SHARD, claimed, asked, None));
         }
     }
 

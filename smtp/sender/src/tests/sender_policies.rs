@@ -465,7 +465,7 @@ async fn personal_mail_overtakes_a_newsletter_to_a_slow_host() {
     let mail = site.mail(site.bob, "bob@example.test", &["friend@one.test"]);
     let (claim, asked) = (runner.handle().claim_request_for(&mail), tokio::time::Instant::now());
     let queued = site.rig.store.enqueue(mail, None, claim).await.unwrap();
-    assert!(runner.handle().accept_jobs(SHARD, queued.claimed.unwrap(), asked));
+    assert!(runner.handle().accept_jobs(SHARD, queued.claimed.unwrap(), asked, None));
     tokio::time::sleep(Duration::from_millis(100)).await;
     gate.add_permits(2);
     eventually(TIMEOUT, "two more are sent", async || site.delivered().len() == 3).await;

@@ -166,7 +166,7 @@ impl OutgoingQueue {
         let (asked, message) = (Instant::now(), Arc::clone(&mail.message));
         let queued = queue.enqueue_transmission(mail, transmission, wish).await?;
         if let (Some(runner), Some(claimed)) = (runner, queued.claimed)
-            && !runner.accept_jobs_with_message(queued.shard, claimed, asked, message)
+            && !runner.accept_jobs(queued.shard, claimed, asked, Some(message))
         {
             tracing::debug!(shard = %queued.shard, "the queue runner did not accept the job: delivery waits until its lease expires");
         }

@@ -41,7 +41,6 @@ pub enum SetErrorType {
     Singleton,
     TooLarge,
     TooManyKeywords,
-    TooManyMailboxes,
     TooManyRecipients,
     WillDestroy,
 }

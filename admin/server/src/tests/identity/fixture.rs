@@ -147,7 +147,8 @@ impl Node {
         let request =
             mailrook_admin_api::AdminRequest::from_operation(id, fields.to_string().as_bytes());
         let grant = RoleGrant::SITE;
-        let reply = Box::pin(self.entry_point.handle_as(&grant, request.unwrap())).await?;
+        let reply =
+            Box::pin(self.entry_point.handle_for(None, None, &grant, request.unwrap())).await?;
         Ok(serde_json::to_value(reply).unwrap())
     }
 
