@@ -103,20 +103,28 @@ impl Source {
         });
     }
 
-    /// Fails if a directory's entries indicate an unsupported format that keeps flags and UIDs in
-    /// binary indexes.
-    pub(crate) fn check_format(
-        &self,
+    /// Lists a directory; `None`, with a problem, if one below the `root` is unreadable. Fails if its
+    /// entries indicate an unsupported format that keeps flags and UIDs in binary indexes.
+    pub(crate) fn list(
+        &mut self,
+        root: &Path,
         directory: &Path,
-        entries: &[(OsString, FileType)],
-    ) -> Result<(), Problem> {
+    ) -> Result<Option<Vec<(OsString, FileType)>>, Problem> {
+        let entries = match files::list(directory) {
+            Ok(entries) => entries,
+            Err(problem) if directory == root => return Err(problem),
+            Err(problem) => {
+                self.problems.push(problem);
+                return Ok(None);
+            }
+        };
         let format = entries.iter().find_map(|(name, _)| match name.to_str()? {
             "dbox-Mails" | "dovecot.map.index.log" => Some("Dovecot's sdbox or mdbox format"),
             "cyrus.header" | "cyrus.index" => Some("a Cyrus spool"),
             _ => None,
         });
         match format.filter(|_| !self.is_export) {
-            None => Ok(()),
+            None => Ok(Some(entries)),
             Some(format) => Err(Problem::at(
                 directory,
                 format!(

@@ -158,6 +158,11 @@ impl SyncEngine {
     }
 }
 
+fn survey_options(source: &Source) -> SyncOptions {
+    let (login, exceptions) = (source.login.clone(), source.exceptions.clone());
+    SyncOptions { login, exceptions, ..SyncOptions::default() }
+}
+
 impl Engine for SyncEngine {
     fn open(
         &self,
@@ -174,13 +179,8 @@ impl Engine for SyncEngine {
         account: AccountId,
         source: &'a Source,
     ) -> BoxFuture<'a, Result<Survey, SyncError>> {
-        let options = SyncOptions {
-            login: source.login.clone(),
-            exceptions: source.exceptions.clone(),
-            ..SyncOptions::default()
-        };
         async move {
-            let mut sync = self.account_sync(account, source, options)?;
+            let mut sync = self.account_sync(account, source, survey_options(source))?;
             let survey = sync.survey().await;
             sync.disconnect().await;
             survey
@@ -193,13 +193,8 @@ impl Engine for SyncEngine {
         account: AccountId,
         source: &'a Source,
     ) -> BoxFuture<'a, Result<NameSurvey, SyncError>> {
-        let options = SyncOptions {
-            login: source.login.clone(),
-            exceptions: source.exceptions.clone(),
-            ..SyncOptions::default()
-        };
         async move {
-            let mut sync = self.account_sync(account, source, options)?;
+            let mut sync = self.account_sync(account, source, survey_options(source))?;
             let survey = sync.survey_names().await;
             sync.disconnect().await;
             survey

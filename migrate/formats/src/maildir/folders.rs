@@ -38,15 +38,7 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
     let mut pending: Vec<(PathBuf, Levels)> = vec![(root.to_owned(), Levels::new())];
     let mut strays = Vec::new();
     while let Some((directory, levels)) = pending.pop() {
-        let entries = match files::list(&directory) {
-            Ok(entries) => entries,
-            Err(problem) if directory == root => return Err(problem),
-            Err(problem) => {
-                source.problems.push(problem);
-                continue;
-            }
-        };
-        source.check_format(&directory, &entries)?;
+        let Some(entries) = source.list(root, &directory)? else { continue };
         let mut has_messages = false;
         for (name, kind) in entries {
             let (path, name) = (directory.join(&name), name.as_encoded_bytes());

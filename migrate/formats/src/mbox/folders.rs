@@ -43,15 +43,7 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
     }
     let mut pending: Vec<(PathBuf, Levels, bool)> = vec![(root.to_owned(), Levels::new(), false)];
     while let Some((directory, levels, is_hidden)) = pending.pop() {
-        let entries = match files::list(&directory) {
-            Ok(entries) => entries,
-            Err(problem) if directory == root => return Err(problem),
-            Err(problem) => {
-                source.problems.push(problem);
-                continue;
-            }
-        };
-        source.check_format(&directory, &entries)?;
+        let Some(entries) = source.list(root, &directory)? else { continue };
         let is_apple = directory.extension().is_some_and(|extension| extension == "mbox");
         for (name, kind) in entries {
             let (path, name) = (directory.join(&name), name.as_encoded_bytes());
