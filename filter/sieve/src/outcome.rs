@@ -1,5 +1,6 @@
 //! Results of a run.
 
+use serde::Serialize;
 use thiserror::Error;
 
 use crate::{Action, Need};
@@ -61,8 +62,8 @@ pub struct RuntimeError {
     pub message: String,
 }
 
-/// Test or action that a run evaluated.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Test or action that a run evaluated. `mailrook sieve test --json` prints it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TraceEntry {
     /// Script name.
     pub script: String,

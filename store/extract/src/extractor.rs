@@ -1,8 +1,7 @@
 //! The server's side: runs one child at a time, and decides whose fault a failure is.
 
 use std::{
-    error::Error,
-    fmt, io,
+    io,
     os::unix::process::ExitStatusExt,
     process::{Output, Stdio},
     sync::Arc,
@@ -10,6 +9,7 @@ use std::{
 };
 
 use rustix::process::Signal;
+use thiserror::Error;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
@@ -44,7 +44,8 @@ pub struct Extractor {
 }
 
 /// Failure that is not the document's fault. Retry later.
-#[derive(Debug)]
+#[derive(Debug, Error)]
+#[error("cannot extract text from attachments: {0}")]
 pub struct ExtractorError(String);
 
 impl Extractor {
@@ -122,14 +123,6 @@ impl Extractor {
         Err(ExtractorError(cause))
     }
 }
-
-impl fmt::Display for ExtractorError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "cannot extract text from attachments: {}", self.0)
-    }
-}
-
-impl Error for ExtractorError {}
 
 async fn communicate(child: &mut Child, document: &[u8]) -> io::Result<Output> {
     if let Some(mut stdin) = child.stdin.take() {

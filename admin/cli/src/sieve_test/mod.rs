@@ -119,7 +119,7 @@ fn test(
         evaluate(arguments, &script, &message, &trigger, &account).map_err(run_failure)?;
     let blocked = files::blocked_senders(&arguments.script, &script, arguments.script_directory());
     report.actions = effects::describe(&outcome.actions, &message, &trigger, &account, &blocked);
-    report.trace = outcome.trace.into_iter().map(Into::into).collect();
+    report.trace = outcome.trace;
     if let Some(directory) = &arguments.out {
         files::write_messages(directory, &mut report.actions).map_err(run_failure)?;
     }

@@ -18,7 +18,7 @@ pub(super) struct Report {
     errors: Vec<Problem>,
     pub warnings: Vec<Problem>,
     pub actions: Vec<Effect>,
-    pub trace: Vec<Step>,
+    pub trace: Vec<TraceEntry>,
 }
 
 /// Phase in which a dry run failed.
@@ -75,16 +75,6 @@ pub(super) struct Effect {
     pub content: Option<Vec<u8>>,
 }
 
-/// A Sieve test or command that was evaluated during the run.
-#[derive(Debug, Serialize)]
-pub(super) struct Step {
-    script: String,
-    line: u32,
-    /// Result of the Sieve test; `None` if the step is a command.
-    matched: Option<bool>,
-    text: String,
-}
-
 impl Report {
     pub(super) fn fail(&mut self, phase: Phase, errors: Vec<Problem>) {
         let lines: Vec<String> = errors.iter().map(Problem::to_string).collect();
@@ -100,7 +90,7 @@ impl Report {
         if let Some(first) = self.trace.first() {
             lines.push("Trace:".to_owned());
             let has_includes = self.trace.iter().any(|step| step.script != first.script);
-            lines.extend(self.trace.iter().map(|step| step.text(has_includes)));
+            lines.extend(self.trace.iter().map(|step| step_text(step, has_includes)));
             lines.push(String::new());
         }
         if !self.actions.is_empty() {
@@ -133,23 +123,15 @@ impl Effect {
     }
 }
 
-impl Step {
-    fn text(&self, with_script: bool) -> String {
-        let result = match self.matched {
-            Some(true) => "true",
-            Some(false) => "false",
-            None => "",
-        };
-        let script = if with_script { &self.script } else { "" };
-        let place = format!("{script} line {:<3}", self.line);
-        format!("  {}  {result:<5}  {}", place.trim_start(), self.text)
-    }
-}
-
-impl From<TraceEntry> for Step {
-    fn from(entry: TraceEntry) -> Step {
-        Step { script: entry.script, line: entry.line, matched: entry.matched, text: entry.text }
-    }
+fn step_text(step: &TraceEntry, with_script: bool) -> String {
+    let result = match step.matched {
+        Some(true) => "true",
+        Some(false) => "false",
+        None => "",
+    };
+    let script = if with_script { &step.script } else { "" };
+    let place = format!("{script} line {:<3}", step.line);
+    format!("  {}  {result:<5}  {}", place.trim_start(), step.text)
 }
 
 impl Problem {
