@@ -278,6 +278,21 @@ fn only_quotes_around_a_whole_password_are_removed() {
 }
 
 #[test]
+fn joined_files_may_each_have_a_byte_order_mark() {
+    for header in ["\u{feff}name,user\r\n", "\u{feff}\"name\",\"user\"\r\n"] {
+        let text = format!("\u{feff}{header}A,a\r\n{header}B,b\r\n");
+        let expected = [
+            "2 a@a.test name A; no password",
+            "3 - Skipped: repeats the header row",
+            "4 b@a.test name B; no password",
+        ];
+        for words in ["", "--header-line 1"] {
+            assert_eq!(lines(&text, &with_options(words)), expected);
+        }
+    }
+}
+
+#[test]
 fn the_passwd_field_fail_disables_the_account() {
     let found = lines("a@a.test:pw::::::fail\n", &plaintext());
     assert_eq!(found, ["1 a@a.test password PLAIN; disabled"]);

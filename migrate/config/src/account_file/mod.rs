@@ -152,8 +152,9 @@ fn decode(bytes: &[u8], options: &FormatOptions) -> Result<String, String> {
     let text = mailrook_net::decode_text(bytes, options.encoding).map_err(|error| {
         format!("{error}, or specify its encoding (--encoding), such as windows-1252")
     })?;
-    // DOS programs end a file with Ctrl-Z.
-    Ok(text.trim_end_matches('\u{1a}').replace("\r\n", "\n").replace('\r', "\n"))
+    // DOS programs end a file with Ctrl-Z, and files that were joined have a byte order mark each.
+    let text = text.trim_matches(['\u{1a}', '\u{feff}']).replace("\r\n", "\n").replace('\r', "\n");
+    Ok(text.replace("\n\u{feff}", "\n"))
 }
 
 /// Skips duplicate rows for an account, and fails those that contradict the account's first row.
