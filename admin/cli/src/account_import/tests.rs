@@ -263,6 +263,7 @@ fn only_quotes_around_a_whole_password_are_removed() {
     for (text, expected) in [
         ("email\tpw\na@a.test\tun\"quoted\"\n", "un\"quoted\""),
         ("email, pw\na@a.test, \"Secret\"\n", "Secret"),
+        ("email,pw\na@a.test, \"Se,cret\"\n", "Se,cret"),
         ("email,pw\na@a.test,\"Se,\"\"cret\"\n", "Se,\"cret"),
     ] {
         let rows = parse(text.as_bytes(), &plaintext()).unwrap().rows;

@@ -84,7 +84,7 @@ fn check_quotes(
     mut source: &str,
     separator: char,
 ) -> Result<Vec<Cell>, &'static str> {
-    let mut cells = Vec::new();
+    let (mut cells, mut padded, mut is_open) = (Vec::new(), String::new(), false);
     for text in record {
         let is_quoted = source.starts_with('"');
         let written = match is_quoted {
@@ -92,16 +92,22 @@ fn check_quotes(
             false => text.to_owned(),
         };
         source = source.strip_prefix(written.as_str()).ok_or(UNCLOSED)?.trim_prefix(separator);
-        // The csv crate takes a quote after a space as text.
-        cells.push(match text.trim_matches(' ').strip_prefix('"').filter(|_| !is_quoted) {
-            Some(padded) => {
-                let text = padded.strip_suffix('"').filter(|text| !text.contains('"'));
-                Cell { text: text.ok_or(UNCLOSED)?.to_owned(), is_quoted: true }
-            }
-            None => Cell { text: text.to_owned(), is_quoted },
-        });
+        if !is_open && (is_quoted || !text.trim_start_matches(' ').starts_with('"')) {
+            cells.push(Cell { text: text.to_owned(), is_quoted });
+            continue;
+        }
+        // The csv crate takes a quote after a space as text, and splits that cell at separators.
+        padded.extend(is_open.then_some(separator));
+        padded.push_str(&written);
+        is_open ^= written.matches('"').count() % 2 == 1;
+        if !is_open {
+            let text = padded.trim_matches(' ')[1..].strip_suffix('"');
+            let text = text.filter(|text| !text.replace("\"\"", "").contains('"'));
+            cells.push(Cell { text: text.ok_or(UNCLOSED)?.replace("\"\"", "\""), is_quoted: true });
+            padded.clear();
+        }
     }
-    Ok(cells)
+    if is_open { Err(UNCLOSED) } else { Ok(cells) }
 }
 
 fn unescape(cell: &str) -> Cell {
@@ -126,8 +132,18 @@ mod tests {
     }
 
     #[test]
+    fn quoted_cell_after_a_space_may_have_separators_and_quotes() {
+        for cell in ["", "Berg, Ann", "a,,b", "Bo \"B\" C", "\"a\", \"b\""] {
+            let text = format!("x, \"{0}\", \"{0}\" \n", cell.replace('"', "\"\""));
+            let cells = rows(&text, ',', None).next().unwrap().cells.unwrap();
+            let expected = vec![Cell { text: cell.to_owned(), is_quoted: true }; 2];
+            assert_eq!(cells[1..].to_vec(), expected);
+        }
+    }
+
+    #[test]
     fn misplaced_quote_fails_only_its_own_line() {
-        for bad in ["\"a", "\"a\"b", "\"a\"b\"", "\"a\"\"", "x, \"a,b\""] {
+        for bad in ["\"a", "\"a\"b", "\"a\"b\"", "\"a\"\"", "x, \"a,b", "x, \"a\"b\"c\""] {
             let text = format!("\n{bad}\n\nc\n\"d\"\n");
             let found = rows(&text, ',', None).map(|row| (row.line, row.cells.is_ok()));
             assert_eq!(Vec::from_iter(found), [(2, false), (4, true), (5, true)], "{bad}");
