@@ -294,6 +294,14 @@ fn joined_files_may_each_have_a_byte_order_mark() {
 }
 
 #[test]
+fn locked_hash_does_not_become_a_plaintext_password() {
+    let found = lines(&format!("a@a.test:!{HASH}:1:1\n"), &plaintext());
+    assert_eq!(found, ["1 a@a.test password MD5-CRYPT; disabled"]);
+    let found = lines("email,pw\na@a.test,!{SSHA}MTIzNDU2Nzg5MDEyMzQ1Njc4OTBzYWx0\n", &plaintext());
+    assert!(found[0].contains("Failed: the password seems to be a hash"), "{found:?}");
+}
+
+#[test]
 fn the_passwd_field_fail_disables_the_account() {
     let found = lines("a@a.test:pw::::::fail\n", &plaintext());
     assert_eq!(found, ["1 a@a.test password PLAIN; disabled"]);

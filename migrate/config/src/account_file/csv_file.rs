@@ -216,6 +216,7 @@ impl Cells<'_> {
             && !password.starts_with('{')
             && self.defaults.format.dialect.is_none()
             && (matches!(title, Some("passwordhash" | "hash" | "crypt"))
+                || (password.starts_with("!{") && password.contains('}'))
                 || values::resembles_crypt(password))
         {
             return Err(

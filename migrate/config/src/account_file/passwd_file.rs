@@ -48,6 +48,7 @@ fn read_line(number: usize, line: &str, defaults: &Defaults, file: &mut AccountF
     // `passwd -l` puts a `!` before the hash. A plaintext password may begin with one, too.
     let may_be_locked = shadow.is_some()
         || !defaults.is_plaintext()
+        || values::resembles_crypt(password)
         || matches!(password, "!" | "!!" | "!*")
         || (password.starts_with("!{") && password.contains('}'));
     let unlocked = match may_be_locked {
