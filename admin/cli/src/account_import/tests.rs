@@ -157,7 +157,7 @@ fn a_damaged_row_fails_alone_and_shows_no_password() {
         "2 - Failed: the row has more cells than the header",
         "3 - Failed: the user name has no domain",
         "4 c@a.test Failed: the password begins or ends with a space",
-        "5 d@a.test Failed: the quota \"500\" has no unit",
+        "5 d@a.test Failed: the quota has no unit",
         "6 e@a.test password PLAIN; quota 1.0 GB",
         "7 - Failed: a double quote is not closed",
         "8 g@a.test password PLAIN",
@@ -299,6 +299,16 @@ fn locked_hash_does_not_become_a_plaintext_password() {
     assert_eq!(found, ["1 a@a.test password MD5-CRYPT; disabled"]);
     let found = lines("email,pw\na@a.test,!{SSHA}MTIzNDU2Nzg5MDEyMzQ1Njc4OTBzYWx0\n", &plaintext());
     assert!(found[0].contains("Failed: the password seems to be a hash"), "{found:?}");
+}
+
+#[test]
+fn password_in_the_wrong_column_is_not_quoted() {
+    for title in ["quota", "quota_messages", "active", "disabled"] {
+        for password in ["hunter77", "77.777x", "77e+x"] {
+            let found = lines(&format!("email,pw,{title}\na@a.test,,{password}\n"), &plaintext());
+            assert!(found[0].contains("Failed") && !found[0].contains("77"), "{found:?}");
+        }
+    }
 }
 
 #[test]

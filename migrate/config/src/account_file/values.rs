@@ -157,28 +157,26 @@ pub(super) fn quota(text: &str, default_unit: Option<&str>) -> Result<u64, Strin
     if UNLIMITED.contains(&text.to_lowercase().as_str()) {
         return Ok(0);
     }
-    let invalid = || format!("the quota {text:?} is not a size such as 500MB or 1.5GB");
+    let invalid = || "the quota is not a size such as 500MB or 1.5GB".to_owned();
     let (number, given_unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     if number.is_empty() {
         return Err(invalid());
     }
     if given_unit.to_lowercase().starts_with("e+") {
-        return Err(format!(
-            "a spreadsheet has rounded the quota {text:?}; format the column as text"
-        ));
+        return Err("a spreadsheet has rounded the quota; format the column as text".to_owned());
     }
     let unit = match (given_unit, default_unit) {
         ("", Some(unit)) => unit.to_owned(),
         ("", None) if number.chars().all(|c| matches!(c, '0' | '.' | ',')) => return Ok(0),
         ("", None) => {
-            return Err(format!(
-                "the quota {text:?} has no unit; specify one with --quota-unit, such as B or MB"
-            ));
+            return Err(
+                "the quota has no unit; specify one with --quota-unit, such as B or MB".to_owned()
+            );
         }
         (given, _) => unit(given).map_err(|_| invalid())?,
     };
     let number = plain_number(number, unit.eq_ignore_ascii_case("B"))
-        .ok_or_else(|| format!("the quota {text:?} is ambiguous; write it without separators"))?;
+        .ok_or("the quota is ambiguous; write it without separators")?;
     let size = ByteSize::parse(&format!("{number}{unit}"));
     size.map(|size| size.0).map_err(|_| invalid())
 }
@@ -192,7 +190,7 @@ pub(super) fn count(text: &str) -> Result<u64, String> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number.as_str(), ""));
     let count = whole.parse::<u64>().ok();
     let count = count.filter(|_| fraction.chars().all(|digit| digit == '0'));
-    count.ok_or_else(|| format!("the message limit {text:?} is not a whole number"))
+    count.ok_or_else(|| "the message limit is not a whole number".to_owned())
 }
 
 /// Removes thousands separators, and turns a decimal comma into a point. Returns `None` for the
@@ -224,7 +222,7 @@ pub(super) fn is_disabled(text: &str, yes_disables: bool) -> Result<bool, String
         word if NO.contains(&word) => Ok(!yes_disables),
         word if ENABLED.contains(&word) => Ok(false),
         word if DISABLED.contains(&word) => Ok(true),
-        _ => Err(format!("the state {text:?} is neither yes nor no")),
+        _ => Err("the state is neither yes nor no".to_owned()),
     }
 }
 
