@@ -68,8 +68,8 @@ impl NodeCredentialFiles {
         self.folder.join(name)
     }
 
-    /// Creates the CA for a new cluster, and the credentials of its first node. Files from an
-    /// unfinished join are removed, including its member list.
+    /// Creates the CA for a new cluster, and the credentials of its first node. The member list
+    /// of a former identity or an unfinished join is removed: the site would rise to its level.
     ///
     /// # Errors
     /// Fails if a file cannot be written, or with [`FileError::Damaged`] if a key cannot be
@@ -81,7 +81,7 @@ impl NodeCredentialFiles {
         let key = NodePrivateKey::generate().map_err(at_fault)?;
         let certificate = ca.sign(node, &key.public_key_der(), NODE_VALIDITY).map_err(at_fault)?;
         files::make_folder(&self.folder)?;
-        if self.path(JOINING_KEY_FILE).exists() {
+        if self.exists() || self.path(JOINING_KEY_FILE).exists() {
             files::remove(&self.path(MEMBER_LIST_FILE))?;
             files::remove(&self.path(member_list::PEER_GENERATIONS_FILE))?;
             files::remove(&self.path(member_list::OLD_COPY_FILE))?;
@@ -205,6 +205,16 @@ mod tests {
         for name in [JOINING_KEY_FILE, MEMBER_LIST_FILE, member_list::PEER_GENERATIONS_FILE] {
             assert!(!files.path(name).exists(), "{name}");
         }
+    }
+
+    #[test]
+    fn new_cluster_does_not_inherit_the_member_list_of_a_deleted_store() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = NodeCredentialFiles::in_folder(dir.path());
+        files.create_with_new_ca(7, NodeId(3)).unwrap();
+        files::replace(&files.path(MEMBER_LIST_FILE), b"of the former cluster").unwrap();
+        files.create_with_new_ca(8, NodeId(4)).unwrap();
+        assert!(!files.path(MEMBER_LIST_FILE).exists());
     }
 
     #[test]

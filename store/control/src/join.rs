@@ -191,8 +191,10 @@ pub async fn join_cluster(
         JoinClusterError::Rejected(format!("invalid response from the cluster member: {error}"))
     };
     let certificate = ClusterCertificate::from_pem(&joined.certificate).map_err(damaged)?;
-    // If only the store was deleted, the marker describes the former identity.
+    // If only the store was deleted, these describe the former identity. The node would raise this
+    // cluster to the feature level in that list.
     files::remove(&folder.join(OLD_COPY_FILE))?;
+    files::remove(&folder.join(MEMBER_LIST_FILE))?;
     MemberList::open(folder.join(MEMBER_LIST_FILE), id)?.update_from_records(&joined.nodes)?;
     files.write(&key, &certificate, &joined.trusted)?;
     files.load()?;
