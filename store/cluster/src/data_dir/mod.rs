@@ -4,6 +4,7 @@
 //! LOCK            locked by the process that has the directory open
 //! FORMAT          text: the format's version, the cluster's and the node's identity, a checksum. Written last
 //!                 during initialization: if it is missing, initialization did not complete
+//! LEVEL           text: the highest feature level that a standalone server has reached; see `mailrook-recovery`
 //! witness         hard state file: the minimum that the log and state stores must contain; see `hard_state`
 //! clean-stop      exists only after a clean stop, when the hard state covers the whole log; see `clean_stop`
 //! disk-growth     disposable hourly samples of the used space; see `node::disk_growth`
