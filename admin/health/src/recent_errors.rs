@@ -127,6 +127,24 @@ mod tests {
     }
 
     #[test]
+    fn repeated_failure_of_a_state_machine_assertion_is_listed_once() {
+        let errors = RecentErrors::default();
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(errors.clone()),
+            || {
+                for holds in [true, false, false] {
+                    // It panics with debug assertions.
+                    let _ = std::panic::catch_unwind(|| mailrook_kv::assert_or_log(holds, "a < b"));
+                }
+            },
+        );
+        let listed = errors.list();
+        assert_eq!(Vec::from_iter(listed.iter().map(|error| error.count)), [1]);
+        let expected = format!("the check \"a < b\" failed at {}:", file!());
+        assert!(listed[0].message.starts_with(&expected), "{listed:?}");
+    }
+
+    #[test]
     fn an_error_names_its_shard() {
         let errors = RecentErrors::default();
         tracing::subscriber::with_default(

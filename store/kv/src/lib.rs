@@ -9,6 +9,7 @@
 //! are byte strings, and keys are ordered lexicographically.
 
 mod answer_budget;
+mod assertion;
 mod cost_limit;
 mod memory;
 mod overlay;
@@ -21,6 +22,7 @@ use std::ops::ControlFlow;
 use thiserror::Error;
 
 pub use answer_budget::{ANSWER_BYTES_MAX, AnswerBudget};
+pub use assertion::{assert_or_log, decrease_counter};
 pub use cost_limit::{CostLimitedView, LOOK_UP_COST};
 pub use memory::{MemorySnapshot, MemoryStore};
 pub use overlay::{KvWriteBatch, WriteOp, WriteOverlay};

@@ -4,7 +4,7 @@
 //! with the mailbox. Accounts are listed by ID, which is never reused: a new user with a removed
 //! user's address inherits none of that user's rights.
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, ReadView, decrease_counter};
 use mailrook_types::{AccountId, MailboxId, MailboxName};
 
 use crate::{
@@ -82,7 +82,7 @@ fn update_usage(account: &mut AccountEdit<'_>, before: usize, after: usize) -> R
         None => 0,
     };
     // Both numbers are within the limit of one list.
-    let used = (used + after as u32).saturating_sub(before as u32);
+    let used = decrease_counter(used + after as u32, before as u32);
     match stored {
         Some(stored) if used == 0 => account.delete(key, &stored),
         None if used == 0 => {}

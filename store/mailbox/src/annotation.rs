@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, ReadView, decrease_counter};
 use mailrook_types::{AccountId, MailboxId, ModSeq};
 
 use crate::{
@@ -108,8 +108,8 @@ impl AnnotationEdit {
         let (before, after) = (bytes_of(old_value.as_deref()), bytes_of(value));
         let usage = &mut self.usage;
         usage.count =
-            (usage.count + u32::from(value.is_some())).saturating_sub(u32::from(old.is_some()));
-        usage.bytes = (usage.bytes + after).saturating_sub(before);
+            decrease_counter(usage.count + u32::from(value.is_some()), u32::from(old.is_some()));
+        usage.bytes = decrease_counter(usage.bytes + after, before);
         self.grows |= after > before;
         let value = value.map(<[u8]>::to_vec);
         self.writes.push(AnnotationWrite { key, old, value });
@@ -166,8 +166,8 @@ pub(crate) fn purge_annotation(
     let bytes = size(parse_key(account.id, &key)?.1, &value);
     let stored_usage = account.get(&key::annotation_usage(account.id))?;
     let mut usage = usage(account.view.as_read_view(), account.id)?;
-    usage.count = usage.count.saturating_sub(1);
-    usage.bytes = usage.bytes.saturating_sub(bytes);
+    usage.count = decrease_counter(usage.count, 1);
+    usage.bytes = decrease_counter(usage.bytes, bytes);
     account.delete(key, stored);
     put_usage(account, usage, stored_usage.as_deref());
     Ok(())

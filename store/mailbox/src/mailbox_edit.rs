@@ -6,8 +6,8 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError, prefix_end};
-use mailrook_types::{Keyword, MailboxId, SystemFlags, Uid, UidSet};
+use mailrook_kv::{KeySpace, KvError, assert_or_log, prefix_end};
+use mailrook_types::{Keyword, MailboxId, ModSeq, SystemFlags, Uid, UidSet};
 
 use crate::{
     CommandRefusal,
@@ -31,6 +31,8 @@ pub(crate) struct MailboxEdit {
     pub record: MailboxRecord,
     stored: Option<Vec<u8>>,
     keywords: Option<(KeywordTable, Option<Vec<u8>>)>,
+    /// UIDNEXT and HIGHESTMODSEQ before the changes.
+    numbers_before: (u32, ModSeq),
 }
 
 impl MailboxEdit {
@@ -39,16 +41,22 @@ impl MailboxEdit {
         let stored = account.get(&key)?.ok_or(CommandRefusal::NoSuchMailbox)?;
         let mut record = MailboxRecord::decode(&stored)?;
         record.apply_skips(account.record.skips);
-        Ok(MailboxEdit { id, record, stored: Some(stored), keywords: None })
+        Ok(MailboxEdit { stored: Some(stored), ..MailboxEdit::new(id, record) })
     }
 
     /// Creates a mailbox that is not stored yet.
     pub(crate) fn new(id: MailboxId, record: MailboxRecord) -> MailboxEdit {
-        MailboxEdit { id, record, stored: None, keywords: None }
+        let numbers_before = (record.uid_next, record.highest_modseq);
+        MailboxEdit { id, record, stored: None, keywords: None, numbers_before }
     }
 
     /// Writes the mailbox record and the keywords if they have changed.
     pub(crate) fn commit(mut self, account: &mut AccountEdit<'_>) {
+        let (uid_next, modseq) = self.numbers_before;
+        assert_or_log(self.record.uid_next >= uid_next, "UIDNEXT never decreases");
+        assert_or_log(self.record.highest_modseq >= modseq, "HIGHESTMODSEQ never decreases");
+        let is_assigned = self.record.highest_modseq <= account.record.modseq;
+        assert_or_log(is_assigned, "no mailbox is ahead of its account's MODSEQ");
         if let Some((table, stored)) = self.keywords.take() {
             self.record.keywords = table.0.len() as u16;
             let key = key::mailbox_entry(account.id, account_table::KEYWORDS, self.id);
@@ -364,6 +372,7 @@ impl BlockEdit {
     }
 
     pub(crate) fn add(&mut self, uid: u32, entry: &IndexRecord) {
+        assert_or_log(!self.record.uids.contains(uid), "a new message gets an unused UID");
         self.record.uids.insert(uid);
         self.record.size_bytes += u64::from(entry.size);
         self.record.set_flags(uid, entry);

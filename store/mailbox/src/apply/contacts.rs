@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use mailrook_kv::KvError;
+use mailrook_kv::{KvError, decrease_counter};
 
 use crate::{
     AccountOperationReply, CardId, CardOutcome, CardWrite, CommandRefusal, ContactsChanged,
@@ -153,8 +153,8 @@ impl ContactsEdit<'_, '_> {
 
     fn remove(&mut self, id: CardId, old: &CardRecord) -> Result<(), KvError> {
         let counters = &mut self.counters;
-        counters.cards = counters.cards.saturating_sub(1);
-        counters.bytes = counters.bytes.saturating_sub(old.content.len() as u64);
+        counters.cards = decrease_counter(counters.cards, 1);
+        counters.bytes = decrease_counter(counters.bytes, old.content.len() as u64);
         self.set(account_table::CARD, id.key, None)?;
         self.set(account_table::CHANGED_CARD, old.version, None)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mailrook_kv::decrease_counter;
 use mailrook_types::{AccountId, Feature, ShardId};
 
 use super::{CommandHandler, HandlerError, HandlerResult, invalid, limit};
@@ -238,7 +239,7 @@ impl CommandHandler<'_, '_> {
     /// Counts a finished move, and removes the oldest finished moves. The record of which accounts
     /// have ever moved is kept.
     fn count_over(&mut self) -> Result<(), HandlerError> {
-        let pending = self.tables().counter(key::MOVES_PENDING)?.saturating_sub(1);
+        let pending = decrease_counter(self.tables().counter(key::MOVES_PENDING)?, 1);
         put(self.view, key::counter(key::MOVES_PENDING), &pending);
         let all = self.tables().counter(key::NEXT_ACCOUNT_MOVE)?;
         let is_old = |of: &AccountMove| of.id + FINISHED_MOVES_KEPT <= all;

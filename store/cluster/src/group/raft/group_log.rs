@@ -26,6 +26,7 @@ use super::{
     types::{Entry, LogId, RaftTypes, StoredMembership, Vote, to_saved_vote},
 };
 use crate::{
+    FaultInjection,
     log::{
         RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite, SharedLog, decode_entry,
         decode_log_id, decode_vote, encode_entry, encode_log_id, encode_vote,
@@ -61,6 +62,13 @@ struct LogTail {
 }
 
 impl LogTail {
+    /// Index of the next entry. After a snapshot, `last` may have a higher term than `last_purged`,
+    /// and yet a lower index.
+    fn next_index(&self) -> u64 {
+        let after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
+        after(self.last).max(after(self.last_purged))
+    }
+
     /// Last purged entry, if purged entries are still stored and none is after `index`.
     fn deletable_end(&self, index: u64) -> Option<u64> {
         let is_deletable = self.retained_after.is_some() && !self.defers_deletion;
@@ -84,6 +92,7 @@ pub(crate) struct GroupLog {
     state: Weak<GroupStateStore>,
     pub(super) skips: Arc<Mutex<SkipLedger>>,
     pub(super) compaction_limit: CompactionLimit,
+    pub(super) fault_injection: Option<FaultInjection>,
 }
 
 /// Guard returned by [`GroupLog::defer_deletion`].
@@ -167,6 +176,7 @@ impl GroupLog {
             state: Weak::new(),
             skips: Arc::new(Mutex::new(skips)),
             compaction_limit: CompactionLimit::default(),
+            fault_injection: None,
             inner: Arc::new(Mutex::new(inner)),
         };
         if let Some(purged) = purged {
@@ -484,6 +494,13 @@ impl GroupLog {
         purged.is_some_and(|purged| index <= purged.index)
     }
 
+    /// Stops the replica after an error.
+    pub(super) fn stop_replica(&self, cause: String) -> io::Error {
+        tracing::error!(shard = %self.shard, cause, "a replica was stopped after an error");
+        self.replica_state.stop(&cause);
+        io::Error::other(cause)
+    }
+
     /// Fails unless the current vote is a committed vote for `leader`.
     fn check_leader(&self, leader: &LeaderId) -> Result<(), LeaderChanged<RaftTypes>> {
         let vote = self.inner.lock().vote;
@@ -616,6 +633,10 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let saved = self.inner.lock().vote;
+        if let Some(saved) = saved.filter(|saved| saved.leader_id > vote.leader_id) {
+            return Err(self.stop_replica(format!("the vote would go back from {saved} to {vote}")));
+        }
         // Update the vote first, so that replication readers of the previous leader stop
         // immediately.
         self.inner.lock().vote = Some(*vote);
@@ -636,6 +657,12 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     {
         let (encoded, append, last) = {
             let mut inner = self.inner.lock();
+            let (mut entries, next) = (entries.into_iter().peekable(), inner.next_index());
+            if let Some(first) = entries.peek().map(|entry| entry.log_id.index)
+                && first != next
+            {
+                return Err(self.stop_replica(format!("entry {first} would be appended at {next}")));
+            }
             inner.append_number += 1;
             let append = inner.append_number;
             let mut encoded = Vec::new();
@@ -681,6 +708,15 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
+        // The planted bug is left for the startup check to find.
+        if let Some(flushed) = self.state.upgrade().map(|state| state.flushed().index())
+            && upto.index > flushed
+            && self.fault_injection != Some(FaultInjection::CutUnflushed)
+        {
+            let cause =
+                format!("entry {} would be purged, but only {flushed} is flushed", upto.index);
+            return Err(self.stop_replica(cause));
+        }
         self.purge_entries(upto).await;
         Ok(())
     }

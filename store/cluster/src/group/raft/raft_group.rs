@@ -304,6 +304,7 @@ impl RaftGroup {
         )
         .await
         .map_err(stopped)?;
+        log.fault_injection = options.fault_injection;
         log.track_state(&state).await.map_err(stopped)?;
         let changes = broadcast::Sender::new(CHANGE_BATCHES_MAX);
         if let Some(floor) = floor {

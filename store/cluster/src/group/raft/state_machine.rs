@@ -196,6 +196,12 @@ impl GroupStateMachine {
 
     /// Applies the first entries of a batch that ends at `last`, and removes them from it.
     async fn apply_part(&self, batch: &mut Vec<Responder>, last: LogId) -> Result<(), io::Error> {
+        // An empty state also has index 0. A suspended one misses entries, or has been rebuilt.
+        let (first, applied) = (batch[0].0.log_id.index, self.state.applied_index());
+        if first.saturating_sub(1) != applied && !self.state.is_suspended() {
+            let cause = format!("entry {first} would be applied after entry {applied}");
+            return Err(self.log.stop_replica(cause));
+        }
         match self.apply_when_space(batch).await {
             Ok(outcome) => {
                 self.complete_part(batch, outcome).await;
@@ -311,10 +317,7 @@ impl GroupStateMachine {
         | ApplyFailure::Damaged { cause, .. }
         | ApplyFailure::Tables(cause)
         | ApplyFailure::Failed(cause)) = failure;
-        let cause = format!("applying up to entry {} failed: {cause}", last.index);
-        tracing::error!(shard = %self.shard(), cause, "a replica was stopped after an error");
-        self.replica_state.stop(&cause);
-        io::Error::other(cause)
+        self.log.stop_replica(format!("applying up to entry {} failed: {cause}", last.index))
     }
 
     /// Applies the commands that do not depend on damaged data, and skips the others.

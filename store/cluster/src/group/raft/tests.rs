@@ -303,3 +303,28 @@ async fn crash_during_a_compaction_leaves_no_gap() {
     copy.log.write_durably(append(&[8]), None).await.unwrap();
     assert_eq!(copy.log.store().unwrap().entry_bounds(group), Some((8, 8)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_check_of_local_state_stops_the_replica() {
+    use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+
+    let dir = tempfile::tempdir().unwrap();
+    let copy = Copy::open(dir.path());
+    let (mut machine, mut log) = copy.machine(2).await;
+    log.track_state(&copy.state).await.unwrap();
+    let entry = |index| Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Blank };
+    let vote = |term| Vote { leader_id: log_id(term, 1, 0).leader_id, committed: true };
+    log.save_vote(&vote(2)).await.unwrap();
+    log.blocking_append([0, 1, 2].map(entry)).await.unwrap();
+    assert_eq!(machine.replica_state.stop_cause(), None);
+
+    let gap = futures::stream::iter([Ok((entry(2), None))]);
+    machine.apply(gap).await.unwrap_err();
+    let cause = machine.replica_state.stop_cause().unwrap();
+    assert_eq!(cause, "entry 2 would be applied after entry 0");
+    log.save_vote(&vote(1)).await.unwrap_err();
+    log.blocking_append([entry(4)]).await.unwrap_err();
+    log.purge(log_id(1, 1, 2)).await.unwrap_err();
+    assert_eq!(machine.replica_state.vote(), Some(vote(2)));
+    assert_eq!((log.last(), log.purged_index()), (Some(log_id(1, 1, 2)), 0));
+}
