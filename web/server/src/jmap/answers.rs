@@ -114,6 +114,14 @@ impl RequestAttempt {
     }
 }
 
+fn random_key() -> Result<[u8; 32], StoreError> {
+    let mut key = [0; 32];
+    getrandom::fill(&mut key).map_err(|error| {
+        StoreError::Internal(format!("the random number generator failed: {error}"))
+    })?;
+    Ok(key)
+}
+
 impl AnswerStore {
     pub(super) fn new(tables: Arc<dyn SharedTables>) -> AnswerStore {
         AnswerStore { tables }
@@ -129,9 +137,7 @@ impl AnswerStore {
         let earlier = if identity.has_idempotency_key {
             REQUESTS.get(&*self.tables, &identity.digest).await?
         } else {
-            getrandom::fill(&mut attempt.key).map_err(|error| {
-                StoreError::Internal(format!("the random number generator failed: {error}"))
-            })?;
+            attempt.key = random_key()?;
             match Self::replacement(&attempt, None).apply(&*self.tables).await {
                 Ok(Swap::Conflict(earlier)) => earlier,
                 Ok(Swap::Written) => Some(attempt.encode(None)),
@@ -167,7 +173,8 @@ impl AnswerStore {
                 match found.transpose()? {
                     // An attempt whose client disconnected has stored its response.
                     Some(found) if found.key == attempt.key => attempt.entry = found.entry,
-                    _ => return Ok(false),
+                    Some(_) => return Ok(false),
+                    None => return self.expires_at_once(attempt.identity).await,
                 }
                 continue;
             }
@@ -179,6 +186,15 @@ impl AnswerStore {
             }
         }
         Ok(true)
+    }
+
+    /// True if the log time is so far ahead of this node's clock that entries expire as they are
+    /// written. A missing entry is then no sign of another attempt.
+    async fn expires_at_once(&self, identity: RequestIdentity) -> Result<bool, StoreError> {
+        let probe = random_key()?;
+        REQUESTS.put(&probe, &Vec::new(), Some(identity.expires())).apply(&*self.tables).await?;
+        let removal = REQUESTS.compare_and_delete(&probe, Vec::new()).apply(&*self.tables).await?;
+        Ok(matches!(removal, Swap::Conflict(_)))
     }
 
     /// Builds a compare-and-swap on the request's entry, against the value that the attempt last saw.
@@ -231,7 +247,19 @@ impl AnswerStore {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_store_memory::MemoryCluster;
+
     use super::*;
+
+    #[tokio::test]
+    async fn request_runs_once_although_the_log_time_is_ahead() {
+        let store = Arc::new(MemoryCluster::new());
+        store.advance_log_time(2 * UNANSWERED_RETENTION);
+        let answers = AnswerStore::new(store);
+        let mut attempt =
+            answers.begin(RequestIdentity::new(AccountId(1), None, b"")).await.unwrap();
+        assert!(answers.end(&mut attempt).await.unwrap());
+    }
 
     #[test]
     fn stored_request_v1_stays_readable() {
