@@ -15,7 +15,8 @@ use std::{
 
 use mailrook_config::{LogFormat, LogLevel};
 use mailrook_health::RecentErrors;
-use tracing::{Event, Level, Subscriber};
+use mailrook_types::ProcessLocal;
+use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::{
     EnvFilter, Layer, Registry,
     filter::ParseError,
@@ -53,10 +54,17 @@ const DUMPING: &str =
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queue for standard error, unless that is a regular file.
-static QUEUE: OnceLock<LogQueue> = OnceLock::new();
+static QUEUE: ProcessLocal<OnceLock<LogQueue>> = ProcessLocal::new(OnceLock::new);
 
 /// Initializes logging for this process. Can be called only once.
 pub fn start(level: LogLevel, format: LogFormat) -> Result<LogHandle, String> {
+    let (logger, handle) = logger(level, format)?;
+    logger.try_init().map_err(|error| format!("cannot initialize logging: {error}"))?;
+    Ok(handle)
+}
+
+/// Builds the logger of a process, without installing it.
+pub fn logger(level: LogLevel, format: LogFormat) -> Result<(Dispatch, LogHandle), String> {
     let filter = filter(level).map_err(|error| format!("{VARIABLE}: {error}"))?;
     let (filter, handle) = reload::Layer::new(filter);
     let destination = LogDestination::of_standard_error();
@@ -66,10 +74,8 @@ pub fn start(level: LogLevel, format: LogFormat) -> Result<LogHandle, String> {
         None => lines(format, destination, io::stderr),
     };
     let errors = RecentErrors::default();
-    let started =
-        tracing_subscriber::registry().with(filter).with(lines).with(errors.clone()).try_init();
-    started.map_err(|error| format!("cannot initialize logging: {error}"))?;
-    Ok(LogHandle { filter: handle, errors })
+    let logger = tracing_subscriber::registry().with(filter).with(lines).with(errors.clone());
+    Ok((logger.into(), LogHandle { filter: handle, errors }))
 }
 
 /// Writes the queued lines, with a timeout. Must be called before the process exits.

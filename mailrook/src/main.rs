@@ -1,22 +1,8 @@
-//! Mailrook: a mail cluster in one program.
-//!
-//! The `mailrook` binary, which wires the other crates together: `server` starts the configured
-//! roles, `cli` is the command line, which talks to a running server through the admin API, and
-//! `dev` runs a throwaway server.
-//!
-//! *Architecture Invariant:* this crate contains no mail logic. It decides which components run,
-//! with which settings and as which user; the other crates do the work.
-
-mod allocator;
-mod cli;
-mod dev;
-mod logging;
-mod process;
-mod serve;
-mod server;
-mod tls;
+//! The `mailrook` binary.
 
 use std::process::ExitCode;
+
+use mailrook::cli;
 
 /// Global allocator. jemalloc keeps memory use low with many sessions, and returns the memory used
 /// for password hashing to the system.

@@ -11,12 +11,15 @@ use std::{
 
 use mailrook_config::{Config, ConfigSource};
 use mailrook_control::FEATURE_LEVELS;
+use mailrook_types::ProcessLocal;
 use rustix::process::{getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};
 
 use crate::{
-    allocator, logging, process,
+    allocator,
+    logging::{self, LogHandle},
+    process,
     server::{Restart, Server, StartOptions},
 };
 
@@ -24,13 +27,26 @@ use crate::{
 ///
 /// # Errors
 /// Returns the reason why the server could not start.
-pub fn run(mut source: ConfigSource, mut config: Config, keep_root: bool) -> Result<(), String> {
+pub fn run(source: ConfigSource, config: Config, keep_root: bool) -> Result<(), String> {
     let config_path = source.path();
     // A pipe cannot be read a second time.
     if config_path.is_file() || !config_path.exists() {
         allocator::fit_to_budget(config.memory.budget_bytes())?;
     }
     let log = logging::start(config.log.level, config.log.format)?;
+    run_with_log(source, config, keep_root, &log)
+}
+
+/// Like [`run`], in a process whose allocator and logger are set up.
+///
+/// # Errors
+/// Returns the reason why the server could not start.
+pub fn run_with_log(
+    mut source: ConfigSource,
+    mut config: Config,
+    keep_root: bool,
+    log: &LogHandle,
+) -> Result<(), String> {
     let (restart, descriptors) = (Arc::<Restart>::default(), process::raise_descriptors());
     // The handlers outlast each runtime, so no signal is lost during a restart.
     let mut handlers = None;
@@ -77,7 +93,7 @@ pub fn run(mut source: ConfigSource, mut config: Config, keep_root: bool) -> Res
 }
 
 /// Number of restarts within this process.
-static RESTARTS: AtomicU32 = AtomicU32::new(0);
+static RESTARTS: ProcessLocal<AtomicU32> = ProcessLocal::new(AtomicU32::default);
 
 /// Time to wait for blocked threads at exit, after the store is closed. A hung backup repository
 /// can block a thread for minutes.

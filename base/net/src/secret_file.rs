@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mailrook_types::ProcessLocal;
 use parking_lot::RwLock;
 use zeroize::Zeroizing;
 
@@ -18,7 +19,8 @@ use crate::decode_text;
 /// Maximum size of a file; guards against a wrong path.
 const FILE_BYTES_MAX: usize = 4_096;
 
-static SECRETS: RwLock<BTreeMap<PathBuf, Zeroizing<String>>> = RwLock::new(BTreeMap::new());
+static SECRETS: ProcessLocal<RwLock<BTreeMap<PathBuf, Zeroizing<String>>>> =
+    ProcessLocal::new(RwLock::default);
 
 /// Returns the last valid secret of a file. Touches the disk, and can fail, only if the file has
 /// never been loaded.

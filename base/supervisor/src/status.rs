@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
+use mailrook_types::ProcessLocal;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{error, warn};
@@ -15,7 +16,7 @@ pub(crate) const CRASH_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 /// Time after which consecutive errors are a problem. Elections and restarts take far less.
 pub(crate) const FAILING_MAX: Duration = Duration::from_secs(15 * 60);
 
-static JOBS: Mutex<BTreeMap<&'static str, JobRecord>> = Mutex::new(BTreeMap::new());
+static JOBS: ProcessLocal<Mutex<BTreeMap<&str, JobRecord>>> = ProcessLocal::new(Mutex::default);
 
 /// Health of the jobs with one name. It omits error and panic messages, which may hold users' data.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,6 +23,7 @@ pub mod message_memory;
 mod node_name;
 mod operation_id;
 mod percent;
+mod process_local;
 mod queue;
 mod replica;
 mod rights;
@@ -52,6 +53,7 @@ pub use message::{
 pub use node_name::refers_to_node;
 pub use operation_id::{OperationId, StoreClientId};
 pub use percent::{percent_decode, percent_encode};
+pub use process_local::{ProcessLocal, enter_simulated_process};
 pub use queue::{DeliveryJobId, QueuedMessageId};
 pub use replica::{ReplicaCapabilities, ReplicaData};
 pub use rights::{Rights, RightsUpdate, UnknownRight};

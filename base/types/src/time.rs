@@ -1,17 +1,14 @@
 //! Timestamps, as stored in the Raft log.
 
 use std::{
-    sync::{
-        OnceLock,
-        atomic::{AtomicI64, Ordering},
-    },
+    sync::atomic::{AtomicI64, Ordering},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Date;
+use crate::{Date, ProcessLocal};
 
 /// Point in time: milliseconds since 1970-01-01T00:00:00Z, without leap seconds.
 #[derive(
@@ -32,17 +29,18 @@ pub struct Timestamp(pub i64);
 
 /// Cluster time at [`process_start`]. If set, [`Timestamp::now`] counts from it instead of using
 /// the system clock. Process-wide, like the clock itself.
-static CLUSTER_TIME_AT_START_MS: AtomicI64 = AtomicI64::new(NO_CLUSTER_TIME);
+static CLUSTER_TIME_AT_START_MS: ProcessLocal<AtomicI64> =
+    ProcessLocal::new(|| NO_CLUSTER_TIME.into());
 
 const NO_CLUSTER_TIME: i64 = i64::MIN;
 
 /// Size of a recent forward clock jump that may be an error.
-static UNCONFIRMED_JUMP_MS: AtomicI64 = AtomicI64::new(0);
+static UNCONFIRMED_JUMP_MS: ProcessLocal<AtomicI64> = ProcessLocal::new(AtomicI64::default);
 
 /// Origin of monotonic time, unaffected by changes to the system clock.
 fn process_start() -> Instant {
-    static BEGUN: OnceLock<Instant> = OnceLock::new();
-    *BEGUN.get_or_init(Instant::now)
+    static BEGUN: ProcessLocal<Instant> = ProcessLocal::new(Instant::now);
+    *BEGUN
 }
 
 /// Whole milliseconds of a duration, at most `i64::MAX`.

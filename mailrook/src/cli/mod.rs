@@ -28,7 +28,7 @@ use mailrook_setup::SetupArgs;
 
 use crate::dev::DevArgs;
 
-pub use usage::parse;
+pub use usage::{parse, read};
 
 /// Mailrook: a mail cluster in one program.
 #[derive(Debug, Parser)]

@@ -5,7 +5,7 @@ use clap::{CommandFactory, error::ErrorKind};
 use super::*;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
-    usage::read(line.split(' '))
+    read(line.split(' '))
 }
 
 #[test]

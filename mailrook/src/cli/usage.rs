@@ -28,9 +28,7 @@ pub fn parse() -> Result<Cli, ExitCode> {
 }
 
 /// Parses these arguments, which begin with the program's name.
-pub(super) fn read<T: Into<OsString>>(
-    arguments: impl IntoIterator<Item = T>,
-) -> Result<Cli, clap::Error> {
+pub fn read<T: Into<OsString>>(arguments: impl IntoIterator<Item = T>) -> Result<Cli, clap::Error> {
     let mut command = with_familiar_names(Cli::command());
     let line: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
     let mut matches = syntax::parse(&mut command, &line)

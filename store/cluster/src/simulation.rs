@@ -5,14 +5,26 @@
 //! threads, these functions use the operating system's random source and the runtime's blocking
 //! pool.
 
-use std::{cell::Cell, convert::Infallible, io, marker::PhantomData};
+use std::{
+    cell::Cell,
+    convert::Infallible,
+    io,
+    marker::PhantomData,
+    sync::{Arc, OnceLock},
+};
 
+use mailrook_types::ProcessLocal;
 use rand::TryRng;
 use tokio::sync::Semaphore;
 
+use crate::StateStoreEngine;
+
 /// Threads of [`run_blocking`]: half of tokio's blocking pool, so that a hung disk leaves threads
 /// for password hashing and the like.
-static BLOCKING_THREADS: Semaphore = Semaphore::const_new(256);
+static BLOCKING_THREADS: ProcessLocal<Semaphore> = ProcessLocal::new(|| Semaphore::new(256));
+
+/// Engine that replaces RocksDB, whose threads and locks a simulation cannot schedule.
+pub static TABLE_ENGINE: OnceLock<Arc<dyn StateStoreEngine>> = OnceLock::new();
 
 thread_local! {
     static RANDOM_STATE: Cell<Option<u64>> = const { Cell::new(None) };

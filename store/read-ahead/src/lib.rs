@@ -16,7 +16,7 @@ use futures::future::{join_all, try_join};
 use mailrook_budget::{MemoryPool, MemoryUse, Reservation, ResourceOwner};
 use mailrook_shard::BodyChunk;
 use mailrook_store_api::{Mailstore, StoreError, TierWait};
-use mailrook_types::{AccountId, BlobHash};
+use mailrook_types::{AccountId, BlobHash, ProcessLocal};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -35,7 +35,7 @@ const WINDOW_READS_MAX: usize = 128;
 
 /// Remaining budget of in-flight read-ahead requests in this process: half of the request limit of
 /// a connection between nodes, which leaves room for deliveries.
-static FREE_READS: Semaphore = Semaphore::const_new(512);
+static FREE_READS: ProcessLocal<Semaphore> = ProcessLocal::new(|| Semaphore::new(512));
 
 /// Reads the message bodies for one command, one read at a time.
 #[derive(Default)]

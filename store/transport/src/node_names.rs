@@ -6,10 +6,10 @@ use std::{
     sync::{PoisonError, RwLock},
 };
 
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ProcessLocal};
 
 /// Names of all nodes. Global, because each process runs one node.
-static NAMES: RwLock<BTreeMap<NodeId, String>> = RwLock::new(BTreeMap::new());
+static NAMES: ProcessLocal<RwLock<BTreeMap<NodeId, String>>> = ProcessLocal::new(RwLock::default);
 
 /// Replaces the names of all nodes.
 pub fn set_node_names(names: BTreeMap<NodeId, String>) {

@@ -11,14 +11,14 @@ use mailrook_admin_api::{
     FolderSelection, Secret,
 };
 use mailrook_admin_host::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
-use mailrook_types::{MailboxName, Timestamp};
+use mailrook_types::{MailboxName, ProcessLocal, Timestamp};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 pub(crate) use self::job::update_lease;
 use super::request_handler::{AdminError, AdminResult, RequestHandler, account_info};
 
 /// Limits concurrent snapshot listings, so that a hanging repository blocks only a few threads.
-static LISTINGS: Semaphore = Semaphore::const_new(2);
+static LISTINGS: ProcessLocal<Semaphore> = ProcessLocal::new(|| Semaphore::new(2));
 
 impl RequestHandler {
     pub(super) async fn handle_folder_restore(&self, request: FolderRestoreRequest) -> AdminResult {

@@ -217,6 +217,7 @@ impl Storage for FolderStorage {
                     names.extend(entry.file_name().into_string());
                 }
             }
+            names.sort_unstable();
             Ok(names)
         };
         list().map_err(|error| self.explain(folder, error))

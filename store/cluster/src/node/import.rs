@@ -33,6 +33,7 @@ use crate::{
     data_dir::{DataDir, HardStateGuard, NodeIdentity, io_error, replace_file, sync_dir},
     group::raft::{StoredMembership, Vote, log_position, recovery_term, to_saved_vote},
     log::{RaftEngineLog, RaftEngineOptions, RaftLogError, RaftLogStore, log_id},
+    simulation::TABLE_ENGINE,
     state::{AppliedState, GroupStateStore, OpenMode, RocksDbEngine, StateStoreEngine},
 };
 
@@ -176,11 +177,18 @@ impl DataDirImport {
                 DataDir::open(folder, &[])?
             }
         };
-        let engine =
-            RocksDbEngine::new(BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, shards.len(), &dir.lock());
-        let engine: Arc<dyn StateStoreEngine> = Arc::new(engine.map_err(|error| {
-            NodeOpenError::Options(format!("cannot initialize RocksDB: {error}"))
-        })?);
+        let engine: Arc<dyn StateStoreEngine> = match TABLE_ENGINE.get() {
+            Some(simulated) => Arc::clone(simulated),
+            None => {
+                let (groups, lock) = (shards.len(), dir.lock());
+                Arc::new(
+                    RocksDbEngine::new(BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, groups, &lock)
+                        .map_err(|error| {
+                            NodeOpenError::Options(format!("cannot initialize RocksDB: {error}"))
+                        })?,
+                )
+            }
+        };
         let mut groups = BTreeMap::new();
         for shard in shards {
             let group = GroupImport::open(&engine, &dir, *shard)?;

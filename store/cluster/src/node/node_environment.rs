@@ -7,6 +7,7 @@ use crate::{
     FreeSpaceSource,
     group::raft::{WallClock, wall_clock_ms},
     log::{FatalLogErrorHandler, RaftEngineLog, RaftEngineOptions, RaftLogError, RaftLogStore},
+    simulation::TABLE_ENGINE,
     state::StateStoreEngine,
 };
 
@@ -36,7 +37,7 @@ impl Default for NodeEnvironment {
                 Ok(Arc::new(RaftEngineLog::open(dir, options)?))
             }),
             on_fatal: FatalLogErrorHandler::abort_process(),
-            table_engine: None,
+            table_engine: TABLE_ENGINE.get().cloned(),
             disk_space: None,
             wall_clock: Arc::new(wall_clock_ms),
             log_file_bytes: None,

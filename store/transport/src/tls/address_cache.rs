@@ -3,14 +3,9 @@
 //! Every connection attempt looks its name up again, so a new address is used at once. A lookup
 //! outlives the attempts that wait for it. A stale address is safe, because peers authenticate.
 
-use std::{
-    collections::HashMap,
-    io,
-    net::SocketAddr,
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::{collections::HashMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
+use mailrook_types::ProcessLocal;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::{
@@ -73,7 +68,7 @@ enum LookupFailure {
 impl AddressCache {
     /// Returns the cache of this process's connections.
     pub fn global() -> &'static AddressCache {
-        static CACHE: LazyLock<AddressCache> = LazyLock::new(AddressCache::default);
+        static CACHE: ProcessLocal<AddressCache> = ProcessLocal::new(AddressCache::default);
         &CACHE
     }
 
