@@ -32,7 +32,7 @@ IMPORTS: Table = {
     "backup": "base store accounts filter/sieve smtp/mailauth migrate/formats admin/api admin/cli"
     " admin/host",
     "mailrook": "base store accounts filter smtp imap web murder-proxy migrate admin backup",
-    "tests": "base store accounts filter smtp imap migrate/formats admin/cli",
+    "tests": "base store accounts filter smtp imap migrate/formats admin/cli mailrook",
 }
 
 # Further imports for dev-dependencies only. They rebuild tests, but not the program.
@@ -42,6 +42,7 @@ TEST_IMPORTS: Table = {
     "imap": "tests",
     "murder-proxy": "filter/sieve-store",
     "migrate": "imap/test-providers tests",
+    "tests": "admin/api",
 }
 
 # Large crates that change often, and the only crates that may import them, even for tests.

@@ -53,7 +53,7 @@ jobs:
       fail-fast: false
       matrix:
         # A test keeps this list equal to the table in tests/long_parts.py.
-        part: [upgrade, faults, sogo, black-box, program, webmail, simulation, failover, crates]
+        part: [upgrade, faults, sogo, sites, black-box, program, webmail, simulation, failover, crates]
     runs-on: ubuntu-24.04
     # The limit of a hosted runner.
     timeout-minutes: 360

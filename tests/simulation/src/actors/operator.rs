@@ -1,0 +1,250 @@
+//! The operator, who runs only the commands that `status` and `recover` print.
+//!
+//! Advice has conditions, such as "if it is lost for good". The operator knows the state of the
+//! machines, and so judges those by the command alone.
+
+use std::{collections::BTreeSet, io, thread::sleep, time::Duration};
+
+use mailrook_simulated_os::now;
+use serde_json::{Value, json};
+
+use super::{PASSWORD, Turn, hibernate};
+use crate::{
+    checker::Circumstance,
+    world::{
+        config::BACKUP_KEY,
+        program::{self, run_for},
+        site::{Node, Power},
+    },
+};
+
+/// Number of times that the operator looks at `status` before giving up.
+const ROUNDS_MAX: usize = 16;
+
+/// Round from which the operator also runs commands that give something up.
+const ROUND_OF_LAST_RESORT: usize = 9;
+
+/// Time that the operator allows for a `status`.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Follows the advice a few times, while faults may go on.
+pub fn visit(turn: &mut Turn) -> io::Result<String> {
+    sleep(Duration::from_secs(turn.chance.range(2, 10)));
+    let mut operator = Operator { turn, failed: BTreeSet::new(), round: 0, is_healing: false };
+    while operator.round < 2 && operator.act(&operator.complaints()) {
+        operator.round += 1;
+        sleep(Duration::from_secs(3));
+    }
+    Ok(String::new())
+}
+
+/// Follows the advice until all is well on every node.
+///
+/// # Errors
+/// Quotes the problems that remain.
+pub fn heal(turn: &mut Turn) -> io::Result<()> {
+    let mut operator = Operator { turn, failed: BTreeSet::new(), round: 0, is_healing: true };
+    loop {
+        sleep(Duration::from_secs(4));
+        let complaints = operator.complaints();
+        let world = operator.turn.world;
+        if complaints.is_empty() && world.site.existing().len() >= world.plan.nodes {
+            return Ok(());
+        }
+        operator.round += 1;
+        if operator.round == ROUNDS_MAX {
+            let lines = complaints.iter().map(|(node, text)| format!("{}: {text}", node.name()));
+            return Err(io::Error::other(Vec::from_iter(lines).join("\n")));
+        }
+        if !operator.act(&complaints) {
+            operator.replace_machine(&complaints);
+            // Some problems are reported for a while, and some repairs begin only after a delay.
+            if operator.round >= 3 {
+                hibernate(world, Duration::from_secs(60) * operator.round as u32);
+                sleep(Duration::from_secs(4));
+            }
+        }
+    }
+}
+
+/// Gives an account a password again. A merge does not bring back new ones.
+pub fn reset_password(turn: &Turn) -> io::Result<()> {
+    let request = json!({"address": turn.address(), "name": "main", "password": PASSWORD});
+    let reset = program::call(&turn.node, "password-set", &request).checked();
+    let request =
+        json!({"address": turn.address(), "name": "main", "password": PASSWORD, "scopes": []});
+    reset.or_else(|_| program::call(&turn.node, "password-add", &request).checked()).map(drop)
+}
+
+/// Returns the arguments of each command in a text.
+fn advised_commands(text: &str) -> Vec<String> {
+    let command = |rest: &str| {
+        let line = rest.split(['`', '\n']).next().unwrap_or_default();
+        line.split(". ").next().unwrap_or_default().trim_end_matches('.').to_owned()
+    };
+    text.split("mailrook ").skip(1).map(command).collect()
+}
+
+/// Adds the option that a command's refusal asks for.
+fn amended(command: &str, refusal: &str) -> Option<String> {
+    match refusal.split_once("add --lost ") {
+        Some((_, rest)) => {
+            let key = if command.contains("--key") { " --key" } else { "" };
+            Some(format!("recover --lost {}{key}", rest.split([' ', '.']).next()?))
+        }
+        None => (command.starts_with("node replace") && refusal.contains("--force"))
+            .then(|| command.replace("--yes", "--force")),
+    }
+}
+
+struct Operator<'a> {
+    turn: &'a mut Turn,
+    /// Commands that have not helped, with their nodes.
+    failed: BTreeSet<(usize, String)>,
+    round: usize,
+    /// True if all faults have ended.
+    is_healing: bool,
+}
+
+impl Operator<'_> {
+    /// Returns what each node that has a problem says.
+    fn complaints(&self) -> Vec<(Node, String)> {
+        let site = &self.turn.world.site;
+        let complaint = |node: Node| match run_for(&node, "status --json", STATUS_TIMEOUT).json() {
+            Ok(status) => {
+                let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+                let problems = status["problems"].as_array().into_iter().flatten();
+                let lines = Vec::from_iter(
+                    problems.map(|it| format!("{} {}", text(&it["found"]), text(&it["advice"]))),
+                );
+                (status["ready"] != true || !lines.is_empty()).then(|| (node, lines.join("\n")))
+            }
+            Err(error) => Some((node, format!("{error}\n{}", site.last_words(node)))),
+        };
+        site.running().into_iter().filter_map(complaint).collect()
+    }
+
+    /// Runs the first command that applies and works. Returns false if there is none.
+    fn act(&mut self, complaints: &[(Node, String)]) -> bool {
+        let (earlier, later) = complaints.split_at(self.turn.chance.index(complaints.len()));
+        if self.round.is_multiple_of(4) {
+            self.failed.clear();
+        }
+        later.iter().chain(earlier).any(|(node, text)| self.follow(*node, text, 2))
+    }
+
+    /// Follows the advice in `text`, and in the output of its commands down to `depth`.
+    fn follow(&mut self, node: Node, text: &str, depth: usize) -> bool {
+        for advised in advised_commands(text) {
+            let Some(command) = self.judge(node, &advised) else {
+                continue;
+            };
+            if !self.failed.insert((node.index, command.clone())) {
+                continue;
+            }
+            let output = self.run(node, &command);
+            let again = amended(&command, &output.stderr).map(|it| format!("\nmailrook {it}"));
+            let printed = [&output.stdout[..], &output.stderr, &again.unwrap_or_default()].concat();
+            let has_followed = depth > 0 && self.follow(node, &printed, depth - 1);
+            if output.is_success() || has_followed {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns the command to run, if the conditions of an advised one are met.
+    fn judge(&mut self, node: Node, advised: &str) -> Option<String> {
+        let (world, is_last_resort) = (self.turn.world, self.round >= ROUND_OF_LAST_RESORT);
+        let power = |name: &str| world.site.power_of(name);
+        let is_destroyed = |name: &str| power(name) == Some(Power::Destroyed);
+        let words = Vec::from_iter(advised.split(' '));
+        let after = |option: &str| words.iter().skip_while(|word| **word != option).nth(1).copied();
+        let applies = match words[..] {
+            ["recover", ..] => {
+                let mut command = "recover --yes".to_owned();
+                if let Some(lost) = after("--lost") {
+                    // Only the node of a pair may return.
+                    let is_away = |name| world.plan.nodes == 2 && power(name) == Some(Power::Off);
+                    let names = Vec::from_iter(
+                        lost.split(',').filter(|it| is_destroyed(it) || is_away(it)),
+                    );
+                    command +=
+                        &format!(" --lost {}", Some(names.join(",")).filter(|it| !it.is_empty())?);
+                }
+                if words.contains(&"--keep") {
+                    let is_split = world.site.running().len() == 2;
+                    command += &is_split.then(|| format!(" --keep {}", node.name()))?;
+                }
+                if words.contains(&"--start-afresh") {
+                    command += is_last_resort.then_some(" --start-afresh")?;
+                }
+                if words.contains(&"--key") && world.plan.has_backup {
+                    command += &format!(" --key {BACKUP_KEY}");
+                }
+                return Some(command);
+            }
+            ["node", "replace", name, ..] => {
+                return is_destroyed(name).then(|| format!("{advised} --yes"));
+            }
+            ["queue", "release", "--reason", _] => {
+                return self.is_healing.then(|| format!("{advised} --yes"));
+            }
+            ["backup", "create"] | ["cluster", "rewind-time"] | ["queue", "retry"] => {
+                self.is_healing
+            }
+            ["status", "--clear-errors"] => self.is_healing,
+            ["backup", "dismiss-rollback"] => is_last_resort,
+            _ => false,
+        };
+        applies.then(|| advised.to_owned())
+    }
+
+    fn run(&mut self, node: Node, command: &str) -> program::Output {
+        let (world, is_recovery) = (self.turn.world, command.starts_with("recover"));
+        if is_recovery {
+            self.turn.note(Circumstance::Recovery);
+            world.ledger().history.fork_before(now());
+        }
+        // The manual says to run an interrupted `recover` again.
+        let is_interrupted = is_recovery && self.turn.chance.percent(15);
+        if is_interrupted {
+            let timeout = Duration::from_millis(self.turn.chance.range(0, 1_500));
+            world
+                .tell(&format!("operator at {}: {command}, killed after {timeout:?}", node.name()));
+            run_for(&node, command, timeout);
+        }
+        let output = program::run(&node, command);
+        world.tell(&format!("operator at {}: {command}: {:?}", node.name(), output.exit));
+        if output.is_success() {
+            let mut ledger = world.ledger();
+            ledger.history.choices += usize::from(is_recovery && command != "recover --yes");
+            if ledger.history.choices > 1 {
+                ledger.circumstances.insert(Circumstance::RepeatedRecovery);
+            }
+            let words =
+                command.split(' ').filter(|word| !word.starts_with(['/', 'm']) && *word != "--yes");
+            world.reach(&format!("operator: {}", Vec::from_iter(words).join(" ")));
+        }
+        output
+    }
+
+    /// Adds a machine in place of a destroyed one, as the emergency guide says.
+    fn replace_machine(&mut self, complaints: &[(Node, String)]) {
+        let world = self.turn.world;
+        let existing = world.site.existing();
+        let is_advised = complaints.iter().all(|(_, text)| text.contains("`mailrook node token`"));
+        match existing.first() {
+            None => {
+                let node = world.install_node();
+                self.run(node, &format!("recover --yes --key {BACKUP_KEY}"));
+                world.site.start(node);
+            }
+            Some(member) if existing.len() < world.plan.nodes && (is_advised || self.round > 3) => {
+                let joined = world.join_node(*member).map(|node| node.name());
+                world.tell(&format!("operator joins a new node: {joined:?}"));
+            }
+            Some(_) => {}
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Heals the site, and then checks all rules on every node.
+
+use std::{collections::BTreeSet, io, sync::atomic::Ordering, thread::sleep, time::Duration};
+
+use mailrook_simulated_os::Chance;
+use mailrook_tests::client::set_patience;
+use serde_json::json;
+
+use super::{AccountId, Exception, Fact, Filing, Ledger, Listing, Moment, Place, Receipt, Rule};
+use crate::{
+    actors::{
+        Turn, hibernate,
+        imap::{FOLDERS, Session},
+        jmap, operator, pop3, search, undelete,
+    },
+    world::{program, site::Node, tables},
+};
+
+/// Time after which a backup has a change: the manual promises a minute.
+const BACKUP_LAG: Duration = Duration::from_secs(62);
+
+/// Time for which the checker waits for a reply. Earlier failures delay the login of a disabled account.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Ends all faults, heals the site, and checks it. An error ends the run.
+pub fn settle(turn: &mut Turn) -> io::Result<String> {
+    let (world, site) = (turn.world, &turn.world.site);
+    site.repair();
+    world.is_mx_deferring.store(false, Ordering::Relaxed);
+    site.existing().into_iter().for_each(|node| site.start(node));
+    heal(turn)?;
+    if world.plan.has_cold_tier {
+        // Only attachments that a snapshot has go to the cold tier.
+        let _ = healed_turn(turn, site.running()[0], 0).command("backup create");
+    }
+    if world.plan.has_backup {
+        hibernate(world, BACKUP_LAG);
+        heal(turn)?;
+    }
+    let nodes = site.running();
+    if world.ledger().history.has_forked() {
+        // The emergency guide leaves the mail that a recovery has held to the operator.
+        let _ = healed_turn(turn, nodes[0], 0).command("queue release --reason restore --yes");
+        sleep(Duration::from_secs(5));
+    }
+    let receipt =
+        world.ledger().history.audit_receipt(BTreeSet::from_iter(nodes.iter().map(|it| it.index)));
+    let accounts = world.ledger().existing_accounts();
+    for account in accounts {
+        if let Err(error) = check_account(turn, account, &nodes, &receipt) {
+            let description = format!("user{account} after \"all is well\": {error}");
+            world.ledger().violate(Rule::HealthySiteServes, description);
+            return Err(error);
+        }
+    }
+    check_replicas(&mut world.ledger());
+    world.ledger().end_audit();
+    Ok(String::new())
+}
+
+/// Settles, and then also checks the deleted and the outgoing mail.
+pub fn finish(turn: &mut Turn) -> io::Result<()> {
+    let world = turn.world;
+    settle(turn)?;
+    let accounts = world.ledger().existing_accounts();
+    for account in accounts {
+        let turn = &mut healed_turn(turn, world.site.running()[0], account);
+        if let Err(error) = undelete(turn).and_then(|_| with_login(turn, Session::open)) {
+            world.ledger().violate(Rule::DeletedMailIsKept, format!("user{account}: {error}"));
+        }
+    }
+    for pause in [jmap::SEND_AFTER, Duration::from_secs(3_600), Duration::from_secs(3 * 3_600)] {
+        hibernate(world, pause);
+        sleep(Duration::from_secs(10));
+        if world.ledger().unsent_mail().is_empty() {
+            return Ok(());
+        }
+    }
+    let mut ledger = world.ledger();
+    let unsent = ledger.unsent_mail();
+    ledger.violate(Rule::SubmittedMailIsSent, format!("{unsent:?} have not arrived"));
+    Ok(())
+}
+
+fn heal(turn: &mut Turn) -> io::Result<()> {
+    let world = turn.world;
+    operator::heal(turn)
+        .inspect_err(|error| world.ledger().violate(Rule::AdviceHeals, error.to_string()))
+}
+
+fn healed_turn(turn: &mut Turn, node: Node, account: AccountId) -> Turn {
+    let mut turn = Turn::new(turn.world, Chance::of(turn.chance.any(), 0), node, account);
+    turn.moment = Moment::Healed;
+    set_patience(TIMEOUT);
+    turn
+}
+
+/// Runs `read`, for which it enables the account and gives it a password if that may be needed.
+fn with_login<T>(turn: &mut Turn, read: impl Fn(&mut Turn) -> io::Result<T>) -> io::Result<T> {
+    let (account, ledger) = (turn.account, turn.world.ledger());
+    let known = &ledger.accounts[account];
+    let may_be_disabled = known.is_disabled.certain_now(&ledger.history) != Some(false);
+    let has_forked = ledger.history.has_forked();
+    drop(ledger);
+    match read(turn) {
+        Err(error)
+            if (may_be_disabled || has_forked)
+                && error.to_string().contains("[AUTHENTICATIONFAILED]") => {}
+        result => return result,
+    }
+    turn.world.ledger().exceptions.extend((!may_be_disabled).then_some(Exception::LoginLost));
+    let command = format!("account enable {}", turn.address());
+    turn.change(
+        |ledger| &mut ledger.accounts[account].is_disabled,
+        false,
+        || turn.command(&command),
+    )?;
+    if has_forked {
+        operator::reset_password(turn)?;
+    }
+    read(turn)
+}
+
+fn check_account(
+    turn: &mut Turn,
+    account: AccountId,
+    nodes: &[Node],
+    receipt: &Receipt,
+) -> io::Result<()> {
+    let world = turn.world;
+    let (mut first, address) = (None::<Listing>, world.ledger().accounts[account].address.clone());
+    let listed = program::call(&nodes[0], "account-list", &json!({})).checked()?;
+    if !listed.contains(&address) {
+        let mut ledger = world.ledger();
+        ledger.violate(Rule::AccountsLast, format!("{address} is gone"));
+        ledger.accounts[account].exists.confirm(false, receipt.clone());
+        return Ok(());
+    }
+    let has_mail = !world.ledger().messages_of(account).is_empty();
+    for &node in nodes {
+        let turn = &mut healed_turn(turn, node, account);
+        let listing = with_login(turn, Session::open)?.listing;
+        if *first.get_or_insert_with(|| listing.clone()) != listing {
+            let description = format!(
+                "user{account} has other mail at {} than at {}",
+                node.name(),
+                nodes[0].name()
+            );
+            world.ledger().violate(Rule::HealthySiteServes, description);
+        }
+        if !has_mail {
+            break;
+        }
+        search(turn)?;
+    }
+    let node = nodes[turn.chance.index(nodes.len())];
+    let turn = &mut healed_turn(turn, node, account);
+    jmap::read(turn)?;
+    pop3::read(turn)?;
+    let has_hold =
+        program::call(&node, "legal-hold/list", &json!({})).checked()?.contains(&address);
+    let mut ledger = world.ledger();
+    if ledger.accounts[account].has_legal_hold.certain(&ledger.history) == Some(true) && !has_hold {
+        ledger.violate(Rule::LegalHoldsLast, format!("the legal hold of user{account} is gone"));
+    }
+    let known = &mut ledger.accounts[account];
+    known.exists.confirm(true, receipt.clone());
+    known.is_disabled.confirm(false, receipt.clone());
+    known.has_legal_hold.confirm(has_hold, receipt.clone());
+    confirm_mail(&mut ledger, account, &first.unwrap_or_default(), receipt);
+    Ok(())
+}
+
+/// Takes what a healed site shows as the truth from now on.
+fn confirm_mail(ledger: &mut Ledger, account: AccountId, listing: &Listing, receipt: &Receipt) {
+    for (id, possible) in ledger.places(account, Moment::Healed) {
+        let seen = listing.get(&id).into_iter().flatten().filter_map(|(name, is_flagged)| {
+            let folder = *FOLDERS.iter().find(|folder| *folder == name)?;
+            Some(Place::Folder(Filing { folder, is_flagged: *is_flagged }))
+        });
+        let mut places = Vec::from_iter(seen);
+        let message = &mut ledger.messages[id.0];
+        message.is_in_two_folders = places.len() > 1;
+        message.is_undeleted &= places.is_empty();
+        if places.is_empty() {
+            places.extend(
+                possible.iter().map(|it| it.0).filter(|it| !matches!(it, Place::Folder(_))),
+            );
+        }
+        confirm_any(&mut message.place, &places, Place::Nowhere, receipt);
+        let states =
+            Vec::from_iter(message.sending.possible(&ledger.history, None).iter().map(|it| it.0));
+        confirm_any(&mut message.sending, &states, states[0], receipt);
+    }
+}
+
+fn confirm_any<T: Copy + PartialEq>(
+    fact: &mut Fact<T>,
+    values: &[T],
+    default: T,
+    receipt: &Receipt,
+) {
+    let first = values.first().copied().unwrap_or(default);
+    fact.confirm(first, receipt.clone());
+    values.iter().filter(|value| **value != first).for_each(|value| fact.request(*value));
+}
+
+/// Runs the state machine's own check on each replica of a shard.
+fn check_replicas(ledger: &mut Ledger) {
+    for (folder, tables) in tables::open_tables() {
+        let group =
+            folder.parent().filter(|group| group.parent().is_some_and(|it| it.ends_with("groups")));
+        if group.is_none_or(|group| group.ends_with("0")) {
+            continue;
+        }
+        match mailrook_mailbox::check_invariants(&tables) {
+            Ok(problems) if problems.is_empty() => {}
+            found => {
+                ledger.violate(Rule::InvariantsHold, format!("{}: {found:?}", folder.display()))
+            }
+        }
+    }
+}

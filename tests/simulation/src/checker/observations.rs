@@ -1,0 +1,202 @@
+//! Judges what clients have read.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mailrook_simulated_os::now;
+
+use super::{AccountId, Exception, Ledger, Place, Rule, Sending, history::Possibility};
+use crate::mail::MessageId;
+
+/// Time within which all nodes refuse a disabled account.
+const REVOCATION_DELAY: Duration = Duration::from_secs(10);
+
+/// State of the site during a read.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Moment {
+    /// Faults may be going on.
+    Any,
+    /// `status` has said "all is well" on every node.
+    Healed,
+}
+
+impl Moment {
+    /// Exception by which the site may lack a revocation, a legal hold or a cancellation.
+    pub fn exception(self) -> Option<Exception> {
+        (self == Moment::Any).then_some(Exception::UnmergedHistory)
+    }
+}
+
+/// Folders in which each message of an account was seen, and whether it was flagged there.
+pub type Listing = BTreeMap<MessageId, Vec<(String, bool)>>;
+
+impl Ledger {
+    /// Lists the places in which a message may be.
+    pub fn possible_places(&self, id: MessageId, moment: Moment) -> Vec<Possibility<Place>> {
+        let fork = match moment {
+            Moment::Any => Exception::UnmergedHistory,
+            Moment::Healed => Exception::ChangeUndoneByFork,
+        };
+        let place = &self.messages[id.0].place;
+        let mut places = place.possible(&self.history, Some(fork));
+        if moment == Moment::Healed {
+            places.retain(|(place, _)| matches!(place, Place::Folder(_)));
+            places.splice(..0, place.possible(&self.history, None));
+        }
+        if self.may_end_kept_mail
+            && !self.messages[id.0].is_held
+            && places.iter().any(|(place, _)| matches!(place, Place::Kept(_)))
+        {
+            places.push((Place::Nowhere, Some(Exception::KeptMailErased)));
+        }
+        places
+    }
+
+    /// Judges a complete listing of an account. `before` are the possible places when it began.
+    pub fn check_listing(
+        &mut self,
+        (account, source): (AccountId, &str),
+        before: &BTreeMap<MessageId, Vec<Possibility<Place>>>,
+        listing: &Listing,
+        moment: Moment,
+    ) {
+        for (&id, earlier) in before {
+            let possible = [self.possible_places(id, moment), earlier.clone()].concat();
+            let seen = listing.get(&id).map_or(&[][..], Vec::as_slice);
+            let is_live = |place: &Place| matches!(place, Place::Folder(_));
+            let find =
+                |wanted: &dyn Fn(&Place) -> bool| possible.iter().find(|(place, _)| wanted(place));
+            let mut found = Vec::from_iter(seen.iter().map(|(folder, flag)| {
+                find(&|place| matches!(place, Place::Folder(it) if it.folder == folder && it.is_flagged == *flag))
+            }));
+            // A move without a reply may happen between the reads of two folders.
+            let may_move =
+                moment == Moment::Any && possible.iter().any(|it| it.1 == Some(Exception::NoReply));
+            if seen.is_empty() && !may_move {
+                found.push(find(&|place| !is_live(place)));
+            }
+            let has_twin = |(index, (folder, _)): (usize, &(String, bool))| {
+                seen[..index].iter().any(|it| it.0 == *folder)
+            };
+            let message = &self.messages[id.0];
+            let may_be_in_two = may_move || self.history.has_forked() || message.is_in_two_folders;
+            let is_duplicate =
+                seen.iter().enumerate().any(has_twin) || (seen.len() > 1 && !may_be_in_two);
+            if (found.contains(&None) || is_duplicate) && !message.has_failed {
+                let rule = if seen.is_empty() {
+                    message.rule_of_presence()
+                } else {
+                    Rule::MailIsUnchanged
+                };
+                let (address, expected) = (&self.accounts[account].address, possible[0].0);
+                self.violate(
+                    rule,
+                    format!("{source} shows {id} of {address} in {seen:?}; expected: {expected}"),
+                );
+                self.messages[id.0].has_failed = true;
+            }
+            self.exceptions
+                .extend(found.into_iter().flatten().filter_map(|(_, exception)| *exception));
+        }
+    }
+
+    /// Returns the possible places of an account's messages, for [`Ledger::check_listing`].
+    pub fn places(
+        &self,
+        account: AccountId,
+        moment: Moment,
+    ) -> BTreeMap<MessageId, Vec<Possibility<Place>>> {
+        self.messages_of(account)
+            .into_iter()
+            .map(|id| (id, self.possible_places(id, moment)))
+            .collect()
+    }
+
+    /// Judges a message that an account's client has seen under a name, such as a UIDL.
+    pub fn check_name(&mut self, account: AccountId, name: String, id: MessageId) {
+        let (address, owner) = (self.accounts[account].address.clone(), self.messages[id.0].owner);
+        // Mail for an account that was lost is mail for an unknown address.
+        let is_caught =
+            self.messages[id.0].is_delivered && !self.existing_accounts().contains(&owner);
+        if owner != account && !is_caught {
+            let owner = &self.accounts[owner].address;
+            self.violate(Rule::MailIsPrivate, format!("{address} has {id} of {owner}, as {name}"));
+        }
+        match self.names.insert((account, name.clone()), id) {
+            Some(other) if other != id => {
+                self.violate(
+                    Rule::NamesAreUnique,
+                    format!("{name} of {address} was {other}, and is {id}"),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// Like [`Ledger::check_name`], for a UID. `folder` includes the UIDVALIDITY.
+    pub fn check_uid(&mut self, account: AccountId, folder: &str, uid: u32, id: MessageId) {
+        self.check_name(account, format!("UID {uid} in {folder}"), id);
+        let highest = self.highest_uids.entry((account, folder.to_owned())).or_default();
+        let created = self.messages[id.0].created;
+        let hiding =
+            highest.iter().rfind(|(higher, seen)| *higher > uid && *seen < created).copied();
+        if highest.last().is_none_or(|(known, _)| *known < uid) {
+            highest.push((uid, now()));
+        }
+        if let Some((higher, _)) = hiding {
+            self.violate(
+                Rule::UidsAscend,
+                format!("{id} has UID {uid} in {folder}, where a client had seen {higher}"),
+            );
+        }
+    }
+
+    /// Permits all UIDs, UIDLs and JMAP IDs to be given out again.
+    pub fn forget_names(&mut self) {
+        self.names.clear();
+        self.highest_uids.clear();
+        self.exceptions.insert(Exception::NamesForgotten);
+    }
+
+    /// Judges a successful login that began at `began`.
+    pub fn check_login(&mut self, account: AccountId, began: Duration, moment: Moment) {
+        let known = &self.accounts[account];
+        let is_disabled = match moment {
+            Moment::Any => known.is_disabled.certain_now(&self.history),
+            Moment::Healed => known.is_disabled.certain(&self.history),
+        };
+        if is_disabled == Some(true) && known.disabled_at + REVOCATION_DELAY < began {
+            self.violate(
+                Rule::RevocationsLast,
+                format!("{} is disabled, and logs in", known.address),
+            );
+        }
+    }
+
+    /// Notes that the remote MX host has accepted a message.
+    pub fn note_arrival_at_mx(&mut self, id: MessageId) {
+        let message = &mut self.messages[id.0];
+        message.arrivals_at_mx += 1;
+        if message.arrivals_at_mx > 1 {
+            self.exceptions.insert(Exception::SentTwice);
+        }
+        match message.sending.certain_now(&self.history) {
+            Some(Sending::Cancelled) => {
+                self.violate(Rule::CancelledMailIsNotSent, format!("{id} is sent"))
+            }
+            Some(Sending::NotSubmitted) => {
+                self.violate(Rule::MailIsPrivate, format!("{id} is sent away"))
+            }
+            _ => {}
+        }
+    }
+
+    /// Lists the submitted messages that have not reached the remote MX host.
+    pub fn unsent_mail(&self) -> Vec<MessageId> {
+        let is_unsent = |id: &MessageId| {
+            let message = &self.messages[id.0];
+            message.arrivals_at_mx == 0
+                && message.sending.certain(&self.history) == Some(Sending::Submitted)
+        };
+        (0..self.messages.len()).map(MessageId).filter(is_unsent).collect()
+    }
+}
