@@ -216,8 +216,7 @@ impl Cells<'_> {
             && !password.starts_with('{')
             && self.defaults.format.dialect.is_none()
             && (matches!(title, Some("passwordhash" | "hash" | "crypt"))
-                || (password.starts_with("!{") && password.contains('}'))
-                || values::resembles_crypt(password))
+                || values::resembles_hash(password))
         {
             return Err(
                 "the password seems to be a hash; if it is plaintext, specify --dialect csv"

@@ -5,13 +5,15 @@
 
 use std::iter;
 
-use csv::{ReaderBuilder, StringRecord};
+use csv::{ReaderBuilder, StringRecord, Terminator};
 
 use super::options::Dialect;
 
 const UNCLOSED: &str = "a double quote is not closed, or does not enclose the whole cell; double \
                         the quotes within a quoted cell, or specify --dialect sql for mysql --batch";
 const HIDES_ROWS: &str = "a double quote is not closed, and hides the following rows";
+const MAY_BE_CELL: &str =
+    "the line may be part of a cell above, whose double quotes are misplaced; correct that row";
 
 /// Maximum number of times that the lines after an unclosed quote are read again.
 const RESTARTS_MAX: usize = 100;
@@ -39,6 +41,23 @@ impl Cell {
     }
 }
 
+/// Like [`rows`], but also fails those between a misplaced quote and the next unpaired one, which
+/// may be the end of its cell.
+pub(super) fn all_rows(text: &str, separator: char, dialect: Option<Dialect>) -> Vec<Row<'_>> {
+    let (mut all, mut failed) = (Vec::<Row<'_>>::new(), None);
+    for row in rows(text, separator, dialect) {
+        let (is_misquoted, may_close) = (row.cells.is_err(), has_unpaired_quote(row.source));
+        all.push(row);
+        if let Some(next) = failed.take_if(|_| may_close) {
+            for row in all[next..].iter_mut().filter(|row| row.cells.is_ok()) {
+                row.cells = Err(MAY_BE_CELL);
+            }
+        }
+        failed = failed.or(is_misquoted.then_some(all.len()));
+    }
+    all
+}
+
 /// Reads the rows of a text with LF line ends. A row with an unclosed quote ends with its first line.
 pub(super) fn rows(
     text: &str,
@@ -47,8 +66,8 @@ pub(super) fn rows(
 ) -> impl Iterator<Item = Row<'_>> {
     // `mysql --batch` and PostgreSQL's `COPY` have escapes instead of quotes.
     let has_escapes = dialect == Some(Dialect::Sql) && separator == '\t';
-    let mut builder = ReaderBuilder::new();
-    builder.delimiter(separator as u8).has_headers(false).flexible(true).quoting(!has_escapes);
+    let mut builder = reader_builder(separator);
+    builder.quoting(!has_escapes);
     let (mut reader, mut record) = (builder.from_reader(text.as_bytes()), StringRecord::new());
     let (mut rest, mut next_line, mut restarts) = (text, 1, 0);
     iter::from_fn(move || {
@@ -63,7 +82,12 @@ pub(super) fn rows(
             false => check_quotes(&record, source, separator),
         };
         let first_line = source.split_inclusive('\n').next().unwrap_or_default();
-        if cells.is_err() && first_line.len() < source.len() {
+        if cells.is_err()
+            && let Some((whole, found)) = read_to_closing_quote(&rest[empty_lines..], separator)
+        {
+            (source, cells) = (whole, Ok(found));
+            reader = builder.from_reader(&rest.as_bytes()[empty_lines + source.len()..]);
+        } else if cells.is_err() && first_line.len() < source.len() {
             restarts += 1;
             if restarts > RESTARTS_MAX {
                 cells = Err(HIDES_ROWS);
@@ -79,6 +103,31 @@ pub(super) fn rows(
     })
 }
 
+fn reader_builder(separator: char) -> ReaderBuilder {
+    let mut builder = ReaderBuilder::new();
+    builder.delimiter(separator as u8).has_headers(false).flexible(true);
+    builder
+}
+
+fn has_unpaired_quote(text: &str) -> bool {
+    text.matches('"').count() % 2 == 1
+}
+
+/// Reads a row that the csv crate ends early, because a cell of several lines has a space before
+/// its quote. Returns its text and its cells.
+fn read_to_closing_quote(text: &str, separator: char) -> Option<(&str, Vec<Cell>)> {
+    let (mut end, mut is_open) = (0, false);
+    text.split_inclusive('\n').find(|line| {
+        (end, is_open) = (end + line.len(), is_open ^ has_unpaired_quote(line));
+        !is_open
+    })?;
+    let row = text[..end].trim_suffix('\n');
+    // UTF-8 has no such byte.
+    let mut reader =
+        reader_builder(separator).terminator(Terminator::Any(0xFF)).from_reader(row.as_bytes());
+    Some((&text[..end], check_quotes(&reader.records().next()?.ok()?, row, separator).ok()?))
+}
+
 fn check_quotes(
     record: &StringRecord,
     mut source: &str,
@@ -87,9 +136,9 @@ fn check_quotes(
     let (mut cells, mut padded, mut is_open) = (Vec::new(), String::new(), false);
     for text in record {
         let is_quoted = source.starts_with('"');
-        let written = match is_quoted {
-            true => format!("\"{}\"", text.replace('"', "\"\"")),
-            false => text.to_owned(),
+        let (text, written) = match is_quoted {
+            true => quoted_cell(text, source).ok_or(UNCLOSED)?,
+            false => (text, text.to_owned()),
         };
         source = source.strip_prefix(written.as_str()).ok_or(UNCLOSED)?.trim_prefix(separator);
         if !is_open && (is_quoted || !text.trim_start_matches(' ').starts_with('"')) {
@@ -99,7 +148,7 @@ fn check_quotes(
         // The csv crate takes a quote after a space as text, and splits that cell at separators.
         padded.extend(is_open.then_some(separator));
         padded.push_str(&written);
-        is_open ^= written.matches('"').count() % 2 == 1;
+        is_open ^= has_unpaired_quote(&written);
         if !is_open {
             let text = padded.trim_matches(' ')[1..].strip_suffix('"');
             let text = text.filter(|text| !text.replace("\"\"", "").contains('"'));
@@ -108,6 +157,16 @@ fn check_quotes(
         }
     }
     if is_open { Err(UNCLOSED) } else { Ok(cells) }
+}
+
+/// Returns the content of the quoted cell at the start of `source`, and the way to write it. The csv
+/// crate has added the spaces after the closing quote to `text`.
+fn quoted_cell<'t>(text: &'t str, source: &str) -> Option<(&'t str, String)> {
+    let trimmed = text.trim_end_matches(' ');
+    let end = source.get(1 + trimmed.len() + trimmed.matches('"').count()..)?;
+    let inner_spaces = end.len() - end.trim_start_matches(' ').len();
+    let (content, padding) = text.split_at_checked(trimmed.len() + inner_spaces)?;
+    Some((content, format!("\"{}\"{padding}", content.replace('"', "\"\""))))
 }
 
 fn unescape(cell: &str) -> Cell {
@@ -142,10 +201,35 @@ mod tests {
     }
 
     #[test]
+    fn spaces_outside_the_quotes_are_ignored() {
+        for cell in ["a ", "a\nb@a.test,pw", "a,\n\n\"b\" \n"] {
+            for (before, after) in [("", " "), (" ", ""), ("  ", "  ")] {
+                let written = format!("{before}\"{}\"{after}", cell.replace('"', "\"\""));
+                let text = format!("x,{written},{written}\nnext");
+                let found = all_rows(&text, ',', None);
+                let expected = vec![Cell { text: cell.to_owned(), is_quoted: true }; 2];
+                assert_eq!(found[0].cells.as_ref().map(|it| it[1..].to_vec()), Ok(expected));
+                assert_eq!((found[1].line, found[1].source), (text.lines().count(), "next"));
+            }
+        }
+    }
+
+    #[test]
+    fn no_line_of_a_misquoted_cell_is_a_row() {
+        for (first, last) in [("\"a", "c\"d"), ("\"a \"b\" c", "d\""), ("\"a\"b\",\"c", "d\"")] {
+            let text = format!("x,{first}\nb@a.test,pw\n{last}\nnext,\"1\n2\"\n");
+            let found = all_rows(&text, ',', None);
+            let read = found.iter().filter(|row| row.cells.is_ok()).map(|row| row.line);
+            assert_eq!((found.len(), Vec::from_iter(read)), (4, vec![4]), "{text}");
+        }
+    }
+
+    #[test]
     fn misplaced_quote_fails_only_its_own_line() {
         for bad in ["\"a", "\"a\"b", "\"a\"b\"", "\"a\"\"", "x, \"a,b", "x, \"a\"b\"c\""] {
             let text = format!("\n{bad}\n\nc\n\"d\"\n");
-            let found = rows(&text, ',', None).map(|row| (row.line, row.cells.is_ok()));
+            let found = all_rows(&text, ',', None);
+            let found = found.iter().map(|row| (row.line, row.cells.is_ok()));
             assert_eq!(Vec::from_iter(found), [(2, false), (4, true), (5, true)], "{bad}");
         }
     }

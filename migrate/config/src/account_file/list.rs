@@ -14,7 +14,7 @@ use super::{
     header::{ADDRESS_NAMES, Column, Header, Names, SEPARATORS},
     options::{CommentedRows, FormatOptions},
     table::{COMMENT, Item, Record, Table},
-    values::{is_formula_error, resembles_crypt},
+    values::{is_formula_error, resembles_hash},
 };
 
 /// Maximum number of invalid lines that an error lists.
@@ -186,7 +186,7 @@ fn plaintext(cell: &str) -> Result<Option<&str>, &'static str> {
             true => Ok(None),
             false => Err("the password may be a hash; remove it, or put {PLAIN} before it"),
         },
-        _ => Ok((!resembles_crypt(cell) && !cell.is_empty()).then_some(cell)),
+        _ => Ok((!resembles_hash(cell) && !cell.is_empty()).then_some(cell)),
     }
 }
 

@@ -48,9 +48,8 @@ fn read_line(number: usize, line: &str, defaults: &Defaults, file: &mut AccountF
     // `passwd -l` puts a `!` before the hash. A plaintext password may begin with one, too.
     let may_be_locked = shadow.is_some()
         || !defaults.is_plaintext()
-        || values::resembles_crypt(password)
-        || matches!(password, "!" | "!!" | "!*")
-        || (password.starts_with("!{") && password.contains('}'));
+        || values::resembles_hash(password)
+        || matches!(password, "!" | "!!" | "!*");
     let unlocked = match may_be_locked {
         true => password.trim_start_matches('!'),
         false => password,

@@ -67,7 +67,7 @@ impl Table<'_> {
             }
         }
         let lines_before = head.matches('\n').count();
-        for row in csv_record::rows(body, self.header.separator, self.options.dialect) {
+        for row in csv_record::all_rows(body, self.header.separator, self.options.dialect) {
             let line = lines_before + row.line;
             let item = match row.cells.map(|cells| Record { table: self, cells }) {
                 Ok(record) if record.repeats_header() => {

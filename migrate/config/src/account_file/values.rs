@@ -120,10 +120,11 @@ pub(super) fn is_rounded_number(cell: &str) -> bool {
     })
 }
 
-/// True if a cell has the shape of a crypt(3) hash, which may be locked or of an unknown scheme.
-pub(super) fn resembles_crypt(cell: &str) -> bool {
+/// True if a cell has the shape of a locked `{SCHEME}` hash, or of any crypt(3) hash.
+pub(super) fn resembles_hash(cell: &str) -> bool {
     let hash = cell.trim_start_matches('!');
-    hash.starts_with('$') && hash.matches('$').count() >= 3 && hash.len() > 26
+    (cell.starts_with("!{") && cell.contains('}'))
+        || (hash.starts_with('$') && hash.matches('$').count() >= 3 && hash.len() > 26)
 }
 
 /// Parses a password field. `user` is the login name as it appears in the file.
