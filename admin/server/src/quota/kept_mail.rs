@@ -62,6 +62,8 @@ impl Visit<'_> {
         }
         let keep_deleted = self.policy.ages.keep_deleted();
         let cutoff = match &page.clock {
+            // Only below level 17, to which a recovery may have taken the directory back.
+            _ if self.policy.ages.keep_deleted_days.is_none() => Timestamp(i64::MIN),
             _ if keep_deleted.is_zero() => Timestamp(i64::MAX),
             Some(clock) => clock.cutoff(keep_deleted),
             None => return Ok(()),

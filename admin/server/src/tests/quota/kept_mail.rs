@@ -221,6 +221,19 @@ async fn deleted_mail_is_kept_for_14_days_unless_the_site_opts_out() {
 }
 
 #[tokio::test]
+async fn kept_mail_outlasts_a_directory_that_has_no_setting_for_it() {
+    let mut site = Site::on(MemoryCluster::with_directory_at(16)).await;
+    site.set("autoexpunge-set", json!({"keep_deleted_days": 9})).await;
+    site.run_hours(1).await;
+    site.delete(ANN, "Sent", 1).await;
+    for (choice, kept) in [(json!("default"), 1), (json!("none"), 0)] {
+        site.set("autoexpunge-set", json!({"keep_deleted_days": choice})).await;
+        site.run_hours(1).await;
+        assert_eq!(site.kept_counts().await, [kept, 0], "{choice}");
+    }
+}
+
+#[tokio::test]
 async fn ordinary_pass_reads_each_account_once_and_only_if_mail_was_ever_kept() {
     for (mut site, reads) in
         [(Site::on(MemoryCluster::with_directory_at(16)).await, 0), (Site::keeping(1).await, 2)]
