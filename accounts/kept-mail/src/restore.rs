@@ -16,12 +16,12 @@ use mailrook_store_api::{
         retention_call,
     },
 };
-use mailrook_types::{BlobHash, MailboxId, MailboxName, MessageId, SystemFlags};
+use mailrook_types::{BatchSize, BlobHash, MailboxId, MailboxName, MessageId, SystemFlags};
 
 use crate::{KeptMail, Page, Selection, listing::Order};
 
 /// Number of messages that one command restores. It rewrites their details, of up to 300 KiB each.
-const MESSAGES_PER_COMMAND: usize = 100;
+const MESSAGES_PER_COMMAND: BatchSize = BatchSize::new(100);
 
 /// Numbers of the selected messages of one folder, by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -136,7 +136,7 @@ impl KeptMail<'_> {
             Ok(name) => self.find_or_create(&mut sequence, &name).await?,
             Err(refusal) => Err(refusal),
         };
-        for chunk in messages.chunks(MESSAGES_PER_COMMAND) {
+        for chunk in messages.chunks(MESSAGES_PER_COMMAND.get()) {
             let moved = match mailbox.clone() {
                 Ok(to) => {
                     let call = retention_call::restore(chunk.to_vec(), to);

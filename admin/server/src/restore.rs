@@ -29,8 +29,8 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Address, BlobHash, MailboxId, MailboxName, ModSeq, SpecialUse, Timestamp, Uid,
-    UidSet, UidValidity,
+    AccountId, Address, BatchSize, BlobHash, MailboxId, MailboxName, ModSeq, SpecialUse, Timestamp,
+    Uid, UidSet, UidValidity,
 };
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -394,8 +394,9 @@ impl RequestHandler {
             return Ok(Vec::new());
         };
         let uids = UidSet::from_range(first..=Uid::MAX);
+        let limit = BatchSize::new(PAGE as usize).get_u32();
         let index =
-            self.mailstore.index(account.id, mailbox, uids, PAGE).await?.unwrap_or_default();
+            self.mailstore.index(account.id, mailbox, uids, limit).await?.unwrap_or_default();
         let mut uids: UidSet = index.iter().map(|entry| entry.uid).collect();
         let mut messages = Vec::with_capacity(index.len());
         let mut index = index.into_iter().peekable();

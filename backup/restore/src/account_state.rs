@@ -28,8 +28,8 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Address, BlobHash, HeaderAddress, MailboxId, RecipientDelimiters, ShardId,
-    Timestamp, Uid, UidSet,
+    AccountId, Address, BatchSize, BlobHash, HeaderAddress, MailboxId, RecipientDelimiters,
+    ShardId, Timestamp, Uid, UidSet,
 };
 
 use super::{
@@ -49,7 +49,7 @@ use super::{
 const TEXT_CHARS_MAX: usize = 60;
 
 /// Messages per query page.
-pub(super) const PAGE: u32 = 1_000;
+pub(super) const PAGE: BatchSize = BatchSize::new(1_000);
 
 /// Uncompressed bytes of message bodies to read ahead. The bodies of all accounts in a shard are
 /// interleaved in the packs, so a few large reads transfer less than many small ones.
@@ -484,7 +484,7 @@ impl<'a> AccountState<'a> {
         let (account, mut after) = (self.account, None);
         loop {
             let page = self.read_mailbox(adoption_query::uidls(account, mailbox, after))?;
-            page.chunks(PAGE as usize).try_for_each(&mut *visit)?;
+            page.chunks(PAGE.get()).try_for_each(&mut *visit)?;
             match page.last() {
                 Some(last) => after = Some(last.uid),
                 None => return Ok(()),
@@ -561,7 +561,7 @@ impl<'a> AccountState<'a> {
         mailbox: MailboxId,
         uids: UidSet,
     ) -> Result<Vec<MessageIndexEntry>, RestoreError> {
-        self.read_mailbox(shard_query::index(self.account, mailbox, uids, PAGE))
+        self.read_mailbox(shard_query::index(self.account, mailbox, uids, PAGE.get_u32()))
     }
 
     fn details(
@@ -569,7 +569,7 @@ impl<'a> AccountState<'a> {
         mailbox: MailboxId,
         uids: UidSet,
     ) -> Result<Vec<MessageDetail>, RestoreError> {
-        self.read_mailbox(shard_query::details(self.account, mailbox, uids, PAGE))
+        self.read_mailbox(shard_query::details(self.account, mailbox, uids, PAGE.get_u32()))
     }
 
     /// Prefetches the bodies of the first `messages`, a few megabytes at a time, and returns how
@@ -622,7 +622,7 @@ impl<'a> AccountState<'a> {
         while !messages.is_empty() {
             let (now, later) = messages.split_at(self.read_ahead_up_to(messages, window)?);
             window = (4 * window).min(READ_AHEAD_BYTES);
-            for some in now.chunks(BATCH_MESSAGES) {
+            for some in now.chunks(BATCH_MESSAGES.get()) {
                 let mut signatures = self.signatures(mailbox, some)?;
                 for message in some {
                     let PastMessage { entry, detail } = message;
@@ -658,7 +658,7 @@ impl<'a> AccountState<'a> {
         let mut uids: UidSet = messages.iter().map(|message| message.entry.uid).collect();
         let mut signatures = BTreeMap::new();
         while !uids.is_empty() {
-            let call = shard_query::signatures(self.account, mailbox, uids.clone(), PAGE);
+            let call = shard_query::signatures(self.account, mailbox, uids.clone(), PAGE.get_u32());
             // There are none if the messages were deleted with their mailbox.
             let found = self.read(call)?.unwrap_or_default();
             let Some((last, _)) = found.last() else {

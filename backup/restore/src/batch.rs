@@ -4,7 +4,7 @@ use std::sync::mpsc;
 
 use mailrook_admin_api::{RestoreBatch, restore_calls};
 use mailrook_store_api::shard::{AppendBatch, MailboxRef, NewMessage};
-use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
+use mailrook_types::{Address, BatchSize, MailboxName, SystemFlags, Uid, UidSet};
 
 use super::{admin_connection::AdminConnection, error::RestoreError};
 
@@ -13,7 +13,7 @@ use super::{admin_connection::AdminConnection, error::RestoreError};
 /// allocations.
 const BATCH_BYTES: usize = 3 << 20;
 /// Maximum number of messages in one request.
-pub(super) const BATCH_MESSAGES: usize = 2_000;
+pub(super) const BATCH_MESSAGES: BatchSize = BatchSize::new(2_000);
 
 /// Number of queued batches; enough to keep the server busy while the next bodies are read.
 pub(super) const BATCHES_AHEAD: usize = 10;
@@ -76,7 +76,8 @@ impl MessageBatch {
     /// True if `message` does not fit into this batch.
     pub(super) fn is_full_with(&self, message: &NewMessage) -> bool {
         let count = self.messages.len();
-        count >= BATCH_MESSAGES || count > 0 && self.bytes + message.inline_len() > BATCH_BYTES
+        count >= BATCH_MESSAGES.get()
+            || count > 0 && self.bytes + message.inline_len() > BATCH_BYTES
     }
 
     /// Adds a message. Its UID must be higher than all previous ones.

@@ -37,7 +37,7 @@ use mailrook_store_api::{
         limits::JOBS_LISTED_MAX, queue_query, shard_query,
     },
 };
-use mailrook_types::{Feature, ShardId, Timestamp};
+use mailrook_types::{BatchSize, Feature, ShardId, Timestamp};
 
 use super::{
     account_state::DirectoryState,
@@ -62,7 +62,7 @@ const WRITE_BYTES: usize = 8 << 20;
 /// tests, so that they need several batches.
 const BODIES_AT_ONCE: usize = if cfg!(test) { 2 } else { 200 };
 /// Number of commands applied in one batch.
-const COMMANDS_AT_ONCE: usize = 512;
+const COMMANDS_AT_ONCE: BatchSize = BatchSize::new(512);
 
 /// Outbound message that is held in a restored queue, because it may have been sent since the
 /// backup.
@@ -498,7 +498,7 @@ impl<'a> PendingEntries<'a> {
     fn push(&mut self, entry: ImportedEntry) -> Result<(), RestoreError> {
         self.bytes += entry.command.len();
         self.entries.push(entry);
-        if self.entries.len() >= COMMANDS_AT_ONCE || self.bytes >= WRITE_BYTES {
+        if self.entries.len() >= COMMANDS_AT_ONCE.get() || self.bytes >= WRITE_BYTES {
             self.apply()?;
         }
         Ok(())
@@ -677,7 +677,8 @@ pub(super) fn list_jobs(
     time_ms: i64,
     after: Option<DeliveryJobId>,
 ) -> Result<(Vec<DeliveryJobInfo>, Option<DeliveryJobId>), KvError> {
-    read_queue(view, time_ms, queue_query::list(after, None, JOBS_LISTED_MAX))
+    let limit = BatchSize::new(JOBS_LISTED_MAX as usize).get_u32();
+    read_queue(view, time_ms, queue_query::list(after, None, limit))
 }
 
 /// True if the restored cluster's feature level lets a hold record its reason.

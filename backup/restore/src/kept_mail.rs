@@ -37,7 +37,8 @@ impl AccountState<'_> {
         let (mut folders, mut next) = (BTreeMap::<_, Vec<_>>::new(), Some(Uid::MIN));
         while let Some(first) = next {
             let uids = UidSet::from_range(first..=Uid::MAX);
-            let page = self.read_mailbox(retention_call::messages(self.account, uids, PAGE))?;
+            let page =
+                self.read_mailbox(retention_call::messages(self.account, uids, PAGE.get_u32()))?;
             next = page.last().and_then(|last| last.uid.next());
             for kept in page {
                 if let Some(mut message) = messages.remove(&kept.uid) {

@@ -13,11 +13,12 @@ use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
 use mailrook_mailbox::{AccountReplay, ShardStateMachine, begin_partial_replay, queue_keys};
 use mailrook_store_api::shard::{
     BodyChunk, BodySource, DeliveryJobInfo, NewQueuedMessage, QueueCommand, QueuedMessageId,
-    QueuedMessageInfo, ShardCommand, limits::JOBS_LISTED_MAX, queue_query, shard_query,
+    QueuedMessageInfo, ShardCommand, queue_query, shard_query,
 };
 use mailrook_types::{AccountId, ShardId, UploadId};
 
 use super::{
+    cluster_import::list_jobs,
     error::{RestoreError, check_cold_read, damaged},
     log_replay::{LogGap, decode, visit_until_gap},
     offline_commands::{commit, execute, read_queue, read_shard},
@@ -78,8 +79,8 @@ impl<'a> PastQueue<'a> {
     pub(super) fn jobs(&self) -> Result<Vec<DeliveryJobInfo>, RestoreError> {
         let (mut jobs, mut after) = (Vec::new(), None);
         loop {
-            let page = read_queue(self.view, 0, queue_query::list(after, None, JOBS_LISTED_MAX));
-            let (page, next) = page.map_err(|error| self.explain(error))?;
+            let (page, next) =
+                list_jobs(self.view, 0, after).map_err(|error| self.explain(error))?;
             jobs.extend(page);
             after = next;
             if after.is_none() {

@@ -7,6 +7,7 @@
 
 mod address;
 mod address_pattern;
+mod batch_size;
 mod call;
 mod date;
 mod delimiters;
@@ -36,6 +37,7 @@ mod usual_names;
 
 pub use address::{Address, AddressError, Domain, LocalPart, RESTORE_STAGING_PREFIX, ReversePath};
 pub use address_pattern::{AddressPattern, RewriteTarget};
+pub use batch_size::{BatchSize, SIMULATED_BATCH_SIZE};
 pub use call::{Call, ReplyDecoder, UnexpectedReply};
 pub use date::Date;
 pub use delimiters::RecipientDelimiters;

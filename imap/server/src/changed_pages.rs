@@ -5,13 +5,13 @@ use mailrook_store_api::{
     Mailstore,
     shard::{MailboxChangeCursor, MailboxChanges, MessageIndexEntry},
 };
-use mailrook_types::{AccountId, MailboxId, ModSeq, UidSet};
+use mailrook_types::{AccountId, BatchSize, MailboxId, ModSeq, UidSet};
 
 use crate::command_result::{CommandError, MAILBOX_GONE};
 
 /// Number of changed messages held at a time: less than a megabyte. Small in tests, so that there
 /// are several pages.
-pub(crate) const CHANGES_PAGE: u32 = if cfg!(test) { 8 } else { 4096 };
+pub(crate) const CHANGES_PAGE: BatchSize = BatchSize::new(if cfg!(test) { 8 } else { 4096 });
 
 /// Reads the messages changed after a MODSEQ, in MODSEQ order.
 pub(crate) struct ChangedMessagePages {
@@ -62,7 +62,7 @@ impl ChangedMessagePages {
             PagePosition::After { last, .. } => Some(last),
             PagePosition::End => return Ok(None),
         };
-        let (uids, range) = (self.uids.clone(), (after, CHANGES_PAGE));
+        let (uids, range) = (self.uids.clone(), (after, CHANGES_PAGE.get_u32()));
         let page = store
             .changes(self.account, self.mailbox, self.since, uids, range)
             .await?

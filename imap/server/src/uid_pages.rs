@@ -1,10 +1,10 @@
 //! Splits a UID set into pages, so that no store request or response grows with the mailbox size.
 
-use mailrook_types::{Uid, UidSet};
+use mailrook_types::{BatchSize, Uid, UidSet};
 
 /// Messages that STORE and MOVE change with one store operation. Other accounts of the shard get
 /// their turns between the steps.
-pub(crate) const STEP_MESSAGES: u32 = 1_000;
+pub(crate) const STEP_MESSAGES: BatchSize = BatchSize::new(1_000);
 
 /// Splits `uids` into ascending sets of at most `len` UIDs each.
 pub(crate) fn uid_pages(uids: &UidSet, len: u32) -> impl Iterator<Item = UidSet> + use<> {

@@ -14,7 +14,7 @@ use mailrook_store_api::{
     shard::{ClaimedJobBatch, JobClaimRequest, limits::JOBS_CLAIMED_MAX},
 };
 use mailrook_supervisor::supervise;
-use mailrook_types::{ShardId, StoreClientId};
+use mailrook_types::{BatchSize, ShardId, StoreClientId};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -105,7 +105,8 @@ impl RunnerState {
         }
         let room = (ACTIVE_JOBS_MAX * factor as usize)
             .saturating_sub(self.active_jobs.load(Ordering::Relaxed));
-        let limit = u32::try_from(room).unwrap_or(u32::MAX).min(JOBS_CLAIMED_MAX);
+        let batch = BatchSize::new(JOBS_CLAIMED_MAX as usize);
+        let limit = u32::try_from(room).unwrap_or(u32::MAX).min(batch.get_u32());
         (limit > 0).then_some(JobClaimRequest {
             runner: self.client,
             lease_ms: LEASE_DURATION.as_millis() as u32,

@@ -14,7 +14,7 @@ use mailrook_cluster::{ImportPosition, QuorumRecovery, SurvivingReplica, recover
 use mailrook_kv::{ApplyError, KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{read_outline, skip_count};
 use mailrook_store_client::state_machine_factory;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{BatchSize, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Size of the part of a record that one response carries.
-const PAGE_BYTES: u64 = 2 << 20;
+const PAGE_BYTES: BatchSize = BatchSize::new(2 << 20);
 
 /// State of one group at the fork.
 #[derive(Serialize, Deserialize)]
@@ -88,7 +88,7 @@ impl RecoveryFiles {
         let (path, mut page) = (self.fork_path(shard), Vec::new());
         let read = fs::File::open(&path).and_then(|mut file| {
             file.seek(io::SeekFrom::Start(offset))?;
-            file.take(PAGE_BYTES).read_to_end(&mut page)
+            file.take(PAGE_BYTES.get() as u64).read_to_end(&mut page)
         });
         match read {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(&path)(error)),

@@ -2,12 +2,12 @@
 
 use mailrook_kv::{KvError, ReadView};
 use mailrook_mailbox::stored_messages;
-use mailrook_types::{AccountId, BlobHash};
+use mailrook_types::{AccountId, BatchSize, BlobHash};
 
 use crate::{Interruption, round::Round};
 
 /// Number of messages in one read of the replica.
-const PAGE_MESSAGES: usize = if cfg!(test) { 2 } else { 128 };
+const PAGE_MESSAGES: BatchSize = BatchSize::new(if cfg!(test) { 2 } else { 128 });
 
 /// Maximum number of reads in one round.
 const ROUND_PAGES_MAX: usize = if cfg!(test) { 4 } else { 64 };
@@ -49,13 +49,13 @@ impl MessageWalk {
             let Some(&account) = self.accounts.last() else { break };
             let page = round.read(|view| {
                 let is_served = matches!(stored_messages::counters(view, account), Ok(Some(_)));
-                let page = stored_messages::page(view, account, self.next_id, PAGE_MESSAGES)?;
+                let page = stored_messages::page(view, account, self.next_id, PAGE_MESSAGES.get())?;
                 for &(id, hash) in &page {
                     unless_damaged(each(view, &Message { account, id, hash, is_served }))?;
                 }
                 Ok(page)
             })?;
-            self.next_id = page.get(PAGE_MESSAGES - 1).map_or(0, |(id, _)| id + 1);
+            self.next_id = page.get(PAGE_MESSAGES.get() - 1).map_or(0, |(id, _)| id + 1);
             if self.next_id == 0 {
                 self.accounts.pop();
             }

@@ -14,7 +14,7 @@ use mailrook_mime::decode_header;
 use mailrook_store_api::call_context::with_busy_wait_limit;
 use mailrook_store_api::{StoreError, meta::AccountRecord, shard::KEPT_MAILBOX_ID};
 use mailrook_types::{
-    AccountId, Envelope, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,
+    AccountId, BatchSize, Envelope, MailboxId, SystemFlags, Timestamp, Uid, UidSet, UidValidity,
 };
 use tokio::time::Instant;
 
@@ -29,15 +29,7 @@ use crate::request_handler::{PAGE, RequestHandler};
 const PAGE_TIME: Duration = Duration::from_secs(15);
 
 /// Number of index entries, signatures or details that are read at once.
-const BATCH: u32 = 1024;
-
-const LIMITS: ScanLimits = ScanLimits {
-    signature_page: BATCH,
-    detail_page: BATCH,
-    // A page of results can end after any message, so verdicts must be in order.
-    in_flight: 1,
-    reads_header_first: false,
-};
+const BATCH: BatchSize = BatchSize::new(1024);
 
 /// Maximum length of a sender or a subject in the results, in characters.
 const TEXT_CHARS_MAX: usize = 300;
@@ -208,7 +200,8 @@ impl<'a> Scan<'a> {
         let mut next = after.map_or(Some(Uid::MIN), Uid::next);
         while let Some(first) = next {
             let rest = UidSet::from_range(first..=Uid::MAX);
-            let index = self.handler.mailstore.index(account, mailbox, rest, BATCH).await?;
+            let index =
+                self.handler.mailstore.index(account, mailbox, rest, BATCH.get_u32()).await?;
             let entries = Vec::from_iter(index.into_iter().flatten().map(|entry| Entry {
                 uid: entry.uid,
                 internal_date: entry.internal_date,
@@ -224,7 +217,7 @@ impl<'a> Scan<'a> {
                 self.cursor.message = Some((account, mailbox, last));
                 return Ok(false);
             }
-            next = end.next().filter(|_| entries.len() == BATCH as usize);
+            next = end.next().filter(|_| entries.len() == BATCH.get());
         }
         Ok(true)
     }
@@ -253,7 +246,13 @@ impl<'a> Scan<'a> {
             account: location.account_id,
             source: ScanSource::Mailbox(mailbox),
             query: self.criteria.clone(),
-            limits: LIMITS,
+            limits: ScanLimits {
+                signature_page: BATCH.get_u32(),
+                detail_page: BATCH.get_u32(),
+                // A page of results can end after any message, so verdicts must be in order.
+                in_flight: 1,
+                reads_header_first: false,
+            },
         };
         let mut last = None;
         let mut report = |verdict: Verdict| {

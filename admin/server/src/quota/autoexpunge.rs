@@ -12,7 +12,9 @@ use mailrook_store_api::{
     meta::{AccountRecord, PolicySubject},
     shard::{CommandRefusal, MailboxInfo, account_operation},
 };
-use mailrook_types::{AccountId, Address, Domain, MailboxId, SpecialUse, Timestamp, Uid, UidSet};
+use mailrook_types::{
+    AccountId, Address, BatchSize, Domain, MailboxId, SpecialUse, Timestamp, Uid, UidSet,
+};
 use tracing::info;
 
 use super::{CONCURRENCY, edited, expiry_start::ExpiryStarts, kept_use::note_kept_mail, shown};
@@ -21,7 +23,7 @@ use crate::request_handler::{AdminError, RequestHandler};
 /// Maximum autoexpunge age that can be set: a hundred years.
 const DAYS_MAX: u64 = 36_500;
 /// Number of messages in the first batch read from a mailbox. Usually few or none have expired.
-pub(super) const FIRST_BATCH_MESSAGES: u32 = 16;
+pub(super) const FIRST_BATCH_MESSAGES: BatchSize = BatchSize::new(16);
 /// Number of messages in each later batch, and in one command.
 pub(super) const BATCH_MESSAGES: u32 = 1_000;
 /// Maximum number of batches per mailbox in one sweep. The next sweep continues with the rest.
@@ -235,7 +237,7 @@ impl RequestHandler {
         now: Timestamp,
     ) -> Result<u64, AdminError> {
         let mut unread = UidSet::from_range(Uid::MIN..=Uid::MAX);
-        let (mut expunged, mut limit) = (0, FIRST_BATCH_MESSAGES);
+        let (mut expunged, mut limit) = (0, FIRST_BATCH_MESSAGES.get_u32());
         for _ in 0..BATCHES_MAX {
             let read = (self.mailstore).index(account, mailbox, unread.clone(), limit);
             let entries = read.await?.unwrap_or_default();

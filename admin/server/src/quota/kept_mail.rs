@@ -9,7 +9,7 @@ use mailrook_store_api::{
     meta::AccountRecord,
     shard::{CommandRefusal, QuotaLimit, RetentionState, retention_call},
 };
-use mailrook_types::{MessageId, Timestamp, Uid, UidSet};
+use mailrook_types::{BatchSize, MessageId, Timestamp, Uid, UidSet};
 use tracing::info;
 
 use super::{
@@ -112,7 +112,7 @@ impl Visit<'_> {
     ) -> Result<bool, AdminError> {
         let (record, page) = (self.record, self.page);
         let now = page.now.saturating_add(DATE_TOLERANCE);
-        let (mut first, mut limit) = (Some(Uid::MIN), FIRST_BATCH_MESSAGES);
+        let (mut first, mut limit) = (Some(Uid::MIN), FIRST_BATCH_MESSAGES.get_u32());
         // The count bounds the scan of an account that keeps deleting mail.
         let mut unread = self.kept.messages;
         while let Some(from) = first.filter(|_| unread > 0) {
@@ -121,7 +121,8 @@ impl Visit<'_> {
             let mut batch =
                 admin.mailstore.read_account(record.id, read).await?.unwrap_or_default();
             batch.truncate(usize::try_from(unread).unwrap_or(usize::MAX));
-            (first, limit, unread) = (None, BATCH_MESSAGES, unread - batch.len() as u64);
+            (first, unread) = (None, unread - batch.len() as u64);
+            limit = BatchSize::new(BATCH_MESSAGES as usize).get_u32();
             if limits.exceeds_quota(&self.kept) {
                 // The user may have restored mail since, or another node may have ended some.
                 let read =

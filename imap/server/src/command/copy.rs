@@ -143,12 +143,12 @@ async fn move_within_account(
         return Err(TaggedResponse::bad("log in first").into());
     };
     let work = async {
-        let (total, mut steps) = (uids.len(), uid_pages(uids, STEP_MESSAGES));
+        let (total, mut steps) = (uids.len(), uid_pages(uids, STEP_MESSAGES.get_u32()));
         let first = steps.next().unwrap_or_default();
         let call = account_operation::copy(mailbox, first, MailboxRef::Name(to.name.clone()), true);
         let mut moved = own.call(&*store, account, call).await?;
         for (done, step) in (1_u64..).zip(steps) {
-            progress.update(done * u64::from(STEP_MESSAGES), total);
+            progress.update(done * u64::from(STEP_MESSAGES.get_u32()), total);
             // By ID, so that one COPYUID holds for all steps even if the name passes to another mailbox.
             let call = account_operation::copy(mailbox, step, MailboxRef::Id(moved.mailbox), true);
             match own.call(&*store, account, call).await {

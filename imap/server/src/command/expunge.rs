@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mailrook_imap_proto::{command::SequenceSet, response::ImapResponseCode};
 use mailrook_store_api::shard::{ExpungeResult, MailboxRef, account_operation};
-use mailrook_types::{Rights, UidSet};
+use mailrook_types::{BatchSize, Rights, UidSet};
 
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
@@ -16,7 +16,7 @@ use crate::{
 
 /// Messages per step. An expunge writes bitmaps, and at most reads a record per message, so that
 /// this costs no more than a step of MOVE.
-pub(super) const STEP_MESSAGES: u32 = if cfg!(test) { 1_000 } else { 16_384 };
+pub(super) const STEP_MESSAGES: BatchSize = BatchSize::new(if cfg!(test) { 1_000 } else { 16_384 });
 
 pub(crate) async fn run(session: &mut ImapSession, uids: Option<&SequenceSet>) -> CommandResult {
     let selected = session.selected()?;
@@ -51,16 +51,17 @@ pub(super) async fn expunge_in_steps(
     if let Some(trainer) = context.trainer() {
         trainer.before_expunge(selected.account, Some(mailbox)).await;
     }
-    let is_large = |messages: u64| messages > u64::from(STEP_MESSAGES);
+    let step_len = STEP_MESSAGES.get_u32();
+    let is_large = |messages: u64| messages > u64::from(step_len);
     let mut steps: Vec<Option<UidSet>> = Vec::new();
     if let Some(uids) = &uids {
-        steps.extend(uid_pages(uids, STEP_MESSAGES).map(Some));
+        steps.extend(uid_pages(uids, step_len).map(Some));
     } else if is_large(selected.sequence_map.len().into()) {
         let status = store.status(selected.account, MailboxRef::Id(mailbox)).await?;
         if status.is_some_and(|status| is_large(status.deleted)) {
             // A single range keeps the command small enough for a full disk.
             let span = |page: UidSet| Some(UidSet::from_range(page.first()?..=page.last()?));
-            steps.extend(uid_pages(&selected.sequence_map.uids(), STEP_MESSAGES).map(span));
+            steps.extend(uid_pages(&selected.sequence_map.uids(), step_len).map(span));
         }
     }
     // Without a set, the last step is unrestricted, and covers messages that arrived meanwhile.

@@ -27,7 +27,8 @@ use mailrook_store_api::{
     shard::{MessageDetail, MessageIndexEntry, StoreFlagsResult, account_operation},
 };
 use mailrook_types::{
-    AccountId, FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid, UidSet,
+    AccountId, BatchSize, FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid,
+    UidSet,
 };
 use tokio::time::Instant;
 
@@ -56,7 +57,7 @@ use crate::{
 
 /// Maximum number of messages marked `\Seen` in one batch before they are sent. They remain marked if
 /// the connection breaks.
-const SEEN_PAGE: u32 = 128;
+const SEEN_PAGE: BatchSize = BatchSize::new(128);
 
 /// Page size when only flags are read: sixteen store records, and half a megabyte of memory.
 const FLAGS_PAGE: u32 = 16_384;
@@ -328,12 +329,12 @@ impl<'s> Fetcher<'s> {
         let mut pages = uid_pages(uids, self.page_len());
         let mut next = reader.read(pages.next()).await?;
         let planner = DownloadPlanner { context: self.context, reader, plan: self.plan, bodies };
-        let is_long =
-            uids.len() > u64::from(SEEN_PAGE) || next.as_ref().is_some_and(Page::is_large);
+        let is_long = uids.len() > u64::from(SEEN_PAGE.get_u32())
+            || next.as_ref().is_some_and(Page::is_large);
         let plans_ahead = is_long && self.marks_seen();
         if plans_ahead {
             self.planned_bodies = Some(bodies);
-            let first = uid_pages(uids, SEEN_PAGE).next();
+            let first = uid_pages(uids, SEEN_PAGE.get_u32()).next();
             planner.add_page(first).await;
         }
         let (mut missing, mut is_slow) = (false, false);
@@ -370,11 +371,11 @@ impl<'s> Fetcher<'s> {
 
     fn page_len(&self) -> u32 {
         if self.marks_seen() {
-            SEEN_PAGE
+            SEEN_PAGE.get_u32()
         } else if self.plan.detail.is_some() {
-            DETAIL_PAGE
+            DETAIL_PAGE.get_u32()
         } else {
-            INDEX_PAGE
+            INDEX_PAGE.get_u32()
         }
     }
 
@@ -603,7 +604,7 @@ impl<'s> Fetcher<'s> {
             Some(current) => current,
             None => {
                 let (account, mailbox) = (self.selected.account, self.selected.id);
-                let index = self.store.index(account, mailbox, unseen.clone(), SEEN_PAGE);
+                let index = self.store.index(account, mailbox, unseen.clone(), SEEN_PAGE.get_u32());
                 index.await?.ok_or(MAILBOX_GONE)?
             }
         };

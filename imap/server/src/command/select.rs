@@ -7,7 +7,7 @@ use mailrook_imap_proto::{
     response::{ImapResponseCode, ListAttributes, ListResponse, ObjectId, ResponseStatus},
 };
 use mailrook_store_api::{Mailstore, shard::MailboxStatus};
-use mailrook_types::{AccountId, Flags, MailboxName, ModSeq, Rights, Uid, UidSet};
+use mailrook_types::{AccountId, BatchSize, Flags, MailboxName, ModSeq, Rights, Uid, UidSet};
 
 use crate::{
     changed_pages::ChangedMessagePages,
@@ -27,7 +27,7 @@ const MODIFYING_RIGHTS: Rights = Rights::INSERT
     .union(Rights::DELETE_MESSAGES);
 
 /// Number of index entries to read at a time.
-pub(super) const INDEX_PAGE: u32 = 4096;
+pub(super) const INDEX_PAGE: BatchSize = BatchSize::new(4096);
 
 pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> CommandResult {
     session.account()?;

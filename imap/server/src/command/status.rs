@@ -110,7 +110,8 @@ async fn deleted_bytes(
     let mut from = (status.deleted > 0).then_some(Uid::MIN);
     while let Some(first) = from {
         let rest = UidSet::from_range(first..=Uid::MAX);
-        let page = store.index(account, status.id, rest, INDEX_PAGE).await?.unwrap_or_default();
+        let page =
+            store.index(account, status.id, rest, INDEX_PAGE.get_u32()).await?.unwrap_or_default();
         let deleted = page.iter().filter(|entry| entry.flags.system.contains(SystemFlags::DELETED));
         bytes += deleted.map(|entry| u64::from(entry.size)).sum::<u64>();
         from = page.last().and_then(|last| last.uid.next());

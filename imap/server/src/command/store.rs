@@ -127,8 +127,8 @@ async fn reported_messages(
     }
     let (account, mailbox) = (selected.account, selected.id);
     let uids = selected.resolve_existing(&store.set, store.by_uid);
-    for page in uid_pages(&uids, INDEX_PAGE) {
-        let entries = mailstore.index(account, mailbox, page, INDEX_PAGE).await?;
+    for page in uid_pages(&uids, INDEX_PAGE.get_u32()) {
+        let entries = mailstore.index(account, mailbox, page, INDEX_PAGE.get_u32()).await?;
         for entry in entries.unwrap_or_default() {
             if entry.flags.keywords.iter().any(is_junk_keyword) {
                 reported.insert(entry.uid);
@@ -183,7 +183,7 @@ async fn store_in_steps(
     let known = selected.known_mod_seq;
     // The rights are checked even if there are no messages.
     let empty_step = all.is_empty().then(UidSet::new);
-    for uids in uid_pages(&all, STEP_MESSAGES).chain(empty_step) {
+    for uids in uid_pages(&all, STEP_MESSAGES.get_u32()).chain(empty_step) {
         let mut step = match session.selected()?.rights.contains(ALL_FLAGS_RIGHTS) {
             true => change(session, &uids, store, known).await?,
             false => Box::pin(change_permitted(session, &uids, store, known)).await?,
@@ -346,9 +346,8 @@ async fn send_fetch_responses(
     let entries = match step.write.entries.take() {
         Some(entries) => entries,
         None => {
-            let mailstore = &session.context.store;
-            let index =
-                mailstore.index(selected.account, selected.id, reported.clone(), STEP_MESSAGES);
+            let (mailstore, limit) = (&session.context.store, STEP_MESSAGES.get_u32());
+            let index = mailstore.index(selected.account, selected.id, reported.clone(), limit);
             index.await?.unwrap_or_default()
         }
     };

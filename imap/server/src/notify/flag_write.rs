@@ -41,11 +41,12 @@ impl SelectedMailbox {
         // A long FETCH would get its earlier batches back with each one.
         if self.own_changes.is_empty() {
             let since = self.known_mod_seq;
-            let changes = shard_query::changes(account, mailbox, since, None, None, CHANGES_PAGE);
+            let changes =
+                shard_query::changes(account, mailbox, since, None, None, CHANGES_PAGE.get_u32());
             readback.queries.push(changes.request);
         }
         if last.is_some() {
-            let index = shard_query::index(account, mailbox, returned, STEP_MESSAGES);
+            let index = shard_query::index(account, mailbox, returned, STEP_MESSAGES.get_u32());
             readback.queries.push(index.request);
         }
         // The report after the write covers this notice. NOTIFY needs a read: see `is_stale`.

@@ -12,13 +12,13 @@ use mailrook_store_api::{
     StoreError,
     shard::{AccountOperation, MailboxStatus, Uidl},
 };
-use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet, UidValidity};
+use mailrook_types::{AccountId, BatchSize, MailboxId, ModSeq, Uid, UidSet, UidValidity};
 
 use super::{ErrorReply, lock::MaildropGuard, uidls::StoredUidls};
 use crate::{MailAccessContext, uid_pages::uid_pages};
 
 /// Number of index entries to read at a time.
-const INDEX_PAGE: u32 = 4_096;
+const INDEX_PAGE: BatchSize = BatchSize::new(4_096);
 
 /// Idle time after which a maildrop listing is evicted; longer than typical client polling
 /// intervals.
@@ -253,8 +253,8 @@ async fn read_list(
     };
     let uids = map.uids();
     let mut messages: Vec<MaildropMessage> = known.of(&uids).copied().collect();
-    for page in uid_pages(&uids.difference(&known.uids), INDEX_PAGE) {
-        let entries = store.index(account, status.id, page, INDEX_PAGE).await?;
+    for page in uid_pages(&uids.difference(&known.uids), INDEX_PAGE.get_u32()) {
+        let entries = store.index(account, status.id, page, INDEX_PAGE.get_u32()).await?;
         let Some(entries) = entries else {
             return Ok(None);
         };

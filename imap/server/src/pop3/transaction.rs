@@ -155,7 +155,8 @@ impl TransactionState {
     /// Marks the retrieved messages as seen, and releases the maildrop. The spam filter is not told,
     /// because a download is no sign that anyone has read the mail.
     pub(super) async fn close(mut self, store: &dyn Mailstore) {
-        let steps: Vec<UidSet> = uid_pages(self.maildrop.retrieved(), STEP_MESSAGES).collect();
+        let steps: Vec<UidSet> =
+            uid_pages(self.maildrop.retrieved(), STEP_MESSAGES.get_u32()).collect();
         for uids in steps {
             let change = AccountOperation::StoreFlags {
                 mailbox: self.maildrop.mailbox(),

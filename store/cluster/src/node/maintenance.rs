@@ -22,7 +22,7 @@ use std::{
 use mailrook_kv::KvError;
 use mailrook_pacing::LogLimiter;
 use mailrook_supervisor::supervise_blocking;
-use mailrook_types::ShardId;
+use mailrook_types::{BatchSize, ShardId};
 use tokio::time::Instant;
 
 use super::{Node, NodeInner, archive_wait::ArchiveWaits, disk_usage, garbage::GarbageCollector};
@@ -254,7 +254,8 @@ impl Maintenance<'_> {
                 groups.filter(|group| !maintenance.delayed_flushes.contains_key(&group.shard()));
             flushable.map(|group| group.state().unflushed_bytes()).sum::<u64>()
         };
-        while unflushed(self) > self.inner.write_buffer_bytes / 2 {
+        let bytes_max = BatchSize::new(self.inner.write_buffer_bytes as usize / 2);
+        while unflushed(self) > bytes_max.get() as u64 {
             let largest = self
                 .serving()
                 .filter(|group| !self.delayed_flushes.contains_key(&group.shard()))
@@ -334,7 +335,8 @@ impl Maintenance<'_> {
     /// snapshot.
     fn compact_logs(&mut self) {
         self.serving().for_each(|group| group.release_archived_log());
-        let keep = self.log_bytes() < self.inner.log_bytes_max / 2;
+        let retained_bytes = BatchSize::new(self.inner.log_bytes_max as usize / 2);
+        let keep = self.log_bytes() < retained_bytes.get() as u64;
         let due = self.serving().filter(|group| !keep || group.is_only_replica());
         for group in due.collect::<Vec<_>>() {
             self.compact_unless_awaited(&group);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use mailrook_kv::ReadView;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{BatchSize, NodeId, ShardId};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Size of one page of a log. A larger entry is a page of its own.
-const PAGE_BYTES: usize = 2 << 20;
+const PAGE_BYTES: BatchSize = BatchSize::new(2 << 20);
 
 /// Last log position and membership of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,7 +191,7 @@ impl SurvivingReplica {
                     (purged.index, purged.leader_id.term) == (anchor.index, anchor.term)
                 }
             };
-            is_known.then(|| self.export_from(anchor.index + 1, PAGE_BYTES)).transpose()
+            is_known.then(|| self.export_from(anchor.index + 1, PAGE_BYTES.get())).transpose()
         };
         read().map_err(|error: RaftLogError| self.failure(error))
     }

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use mailrook_kv::{AnswerBudget, KeySpace, KvError, ReadView, prefix_end};
-use mailrook_types::{AccountId, BlobHash};
+use mailrook_types::{AccountId, BatchSize, BlobHash};
 
 use super::QueryFailure;
 use crate::{
@@ -113,7 +113,7 @@ impl KeyValuePage {
             message,
         };
         self.bytes += pair.bytes();
-        if self.bytes > MOVED_BYTES_MAX && !self.pairs.is_empty() {
+        if self.bytes > BatchSize::new(MOVED_BYTES_MAX).get() && !self.pairs.is_empty() {
             self.is_cut = true;
             return Ok(ControlFlow::Break(()));
         }

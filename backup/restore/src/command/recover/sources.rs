@@ -10,7 +10,7 @@ use mailrook_cluster::{
 };
 use mailrook_recovery::{Decision, GroupDecision, GroupSource as Origin, Plan, Survey};
 use mailrook_recovery_state::{AbandonedHistory, ForkCandidate};
-use mailrook_types::{Feature, NodeId, ShardId, Timestamp};
+use mailrook_types::{BatchSize, Feature, NodeId, ShardId, Timestamp};
 
 use super::{
     Recover,
@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// Size of the archived entries in one request. With one more entry, it still fits into a frame.
-const BATCH_BYTES: usize = 2 << 20;
+const BATCH_BYTES: BatchSize = BatchSize::new(2 << 20);
 
 /// Makes the decision of a plan.
 pub(super) struct Sources<'a> {
@@ -128,7 +128,7 @@ impl Sources<'_> {
             last = Some(LogAnchor::from(&entry));
             bytes += entry.command.len() + size_of::<ImportedEntry>();
             batch.push(entry);
-            if bytes >= BATCH_BYTES {
+            if bytes >= BATCH_BYTES.get() {
                 bytes = 0;
                 send(std::mem::take(&mut batch))?;
             }

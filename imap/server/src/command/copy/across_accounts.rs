@@ -209,7 +209,7 @@ impl CrossAccountCopier<'_> {
         let from = (self.selected.account, self.selected.id);
         // After a removal that failed between its steps, a retry names only the remaining messages.
         let is_rest_of = |all: &UidSet| {
-            all.len() > u64::from(STEP_MESSAGES)
+            all.len() > u64::from(STEP_MESSAGES.get_u32())
                 && all.intersection(&self.selected.sequence_map.uids()) == *uids
         };
         let is_same = |known: &&UnfinishedMove| {
@@ -293,7 +293,7 @@ impl CrossAccountCopier<'_> {
     async fn remove_originals(&mut self, copied: &CopyResult) -> Result<ModSeq, CommandError> {
         let (store, owner) = (&*self.context.store, self.selected.account);
         let mut modseq = copied.modseq;
-        for step in uid_pages(&copied.from, STEP_MESSAGES) {
+        for step in uid_pages(&copied.from, STEP_MESSAGES.get_u32()) {
             let removal = account_operation::remove(self.selected.id, step);
             modseq = self.account.call(store, owner, removal).await?.modseq;
         }
@@ -304,7 +304,7 @@ impl CrossAccountCopier<'_> {
     /// than a lost message.
     async fn remove_copies(&mut self, owner: AccountId, copied: &CopyResult, uids: UidSet) {
         let store = &*self.context.store;
-        for step in uid_pages(&uids, STEP_MESSAGES) {
+        for step in uid_pages(&uids, STEP_MESSAGES.get_u32()) {
             let removal = account_operation::remove(copied.mailbox, step);
             if let Err(failure) = self.account.call(store, owner, removal).await {
                 tracing::warn!(?failure, "cannot remove redundant message copies");

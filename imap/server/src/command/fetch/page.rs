@@ -1,7 +1,7 @@
 //! Reads the store's records for one page of a FETCH.
 
 use mailrook_store_api::{Mailstore, shard::MessageIndexEntry};
-use mailrook_types::{AccountId, MailboxId, SystemFlags, UidSet};
+use mailrook_types::{AccountId, BatchSize, MailboxId, SystemFlags, UidSet};
 
 use crate::{
     command_result::{CommandError, MAILBOX_GONE},
@@ -10,7 +10,7 @@ use crate::{
 
 /// Number of messages whose envelopes and structures are read at a time: usually a megabyte, and
 /// never more than the store returns at once. Each page costs up to four round trips between nodes.
-pub(super) const DETAIL_PAGE: u32 = 1024;
+pub(super) const DETAIL_PAGE: BatchSize = BatchSize::new(1024);
 
 /// Maximum size of the messages that are marked `\Seen` together before they are sent. Linux's socket
 /// buffer can hold as much, so a broken connection may lose that in any case.
@@ -95,6 +95,6 @@ impl PageReader<'_> {
     }
 
     pub(super) fn details(self, uids: UidSet) -> DetailPages {
-        DetailPages::new(self.account, self.mailbox, uids, DETAIL_PAGE)
+        DetailPages::new(self.account, self.mailbox, uids, DETAIL_PAGE.get_u32())
     }
 }

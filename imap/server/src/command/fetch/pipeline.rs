@@ -59,7 +59,8 @@ impl FetchPipeline {
         let (context, account) = (&*session.context, selected.account);
         let uids: UidSet = sets.iter().flat_map(UidSet::iter).collect();
         let (store, read_at) = (&*context.store, Instant::now());
-        let details = match store.details(account, selected.id, uids.clone(), DETAIL_PAGE).await {
+        let limit = DETAIL_PAGE.get_u32();
+        let details = match store.details(account, selected.id, uids.clone(), limit).await {
             Ok(details) => details.unwrap_or_default(),
             Err(error @ StoreError::Unavailable(_)) => return Err(CommandError::Store(error)),
             // A damaged record must fail only the command that needs it.
@@ -128,7 +129,7 @@ fn batch_sets(
     while fetch.items == first.items && fetch.changed_since.is_none() && fetch.partial.is_none() {
         let uids = selected.resolve_existing(&fetch.set, fetch.by_uid);
         messages += uids.len().max(1);
-        if messages > u64::from(DETAIL_PAGE) || stale_reads(selected, &fetch) != allowed {
+        if messages > u64::from(DETAIL_PAGE.get_u32()) || stale_reads(selected, &fetch) != allowed {
             break;
         }
         sets.push(uids);

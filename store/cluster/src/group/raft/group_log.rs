@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{Stream, stream};
-use mailrook_types::ShardId;
+use mailrook_types::{BatchSize, ShardId};
 use openraft::{
     EntryPayload, LogState, OptionalSend, RaftLogReader,
     error::LeaderChanged,
@@ -41,7 +41,7 @@ const APPLY_BATCH_BYTES: usize = 4 << 20;
 
 /// Maximum size of one replication request. A slow replica may buffer dozens of requests per group,
 /// and writes all pending ones together.
-const REPLICATION_BATCH_BYTES: usize = 256 << 10;
+const REPLICATION_BATCH_BYTES: BatchSize = BatchSize::new(256 << 10);
 
 type LeaderId = openraft::type_config::alias::LeaderIdOf<RaftTypes>;
 
@@ -560,7 +560,7 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        let read = self.fetch_entries(start..end, REPLICATION_BATCH_BYTES).await;
+        let read = self.fetch_entries(start..end, REPLICATION_BATCH_BYTES.get()).await;
         // openraft should not request purged entries. If it does, return nothing, or it would send
         // the remaining entries as if there were no gap before them.
         if self.is_purged(start) {

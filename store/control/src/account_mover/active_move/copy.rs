@@ -11,7 +11,7 @@ use mailrook_mailbox::{
 };
 use mailrook_store_api::StoreError;
 use mailrook_store_client::{ShardCalls, new_upload_id};
-use mailrook_types::{BlobHash, UploadId};
+use mailrook_types::{BatchSize, BlobHash, UploadId};
 
 use super::{ActiveMove, MoveInterruption, NOTE_EVERY};
 
@@ -260,7 +260,7 @@ fn split_into_batches(pairs: Vec<MovedKeyValue>) -> Vec<Vec<MovedKeyValue>> {
     let mut bytes = usize::MAX;
     for pair in pairs {
         let len = pair.bytes();
-        if bytes.saturating_add(len) > MOVED_BYTES_MAX {
+        if bytes.saturating_add(len) > BatchSize::new(MOVED_BYTES_MAX).get() {
             parts.push(Vec::new());
             bytes = 0;
         }

@@ -15,7 +15,7 @@ use mailrook_store_api::{
     Mailstore, StoreError,
     shard::{EmailLocation, EmailRecord, MessageIndexEntry},
 };
-use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId, Uid, UidSet};
+use mailrook_types::{AccountId, BatchSize, MailboxId, MessageId, ModSeq, ThreadId, Uid, UidSet};
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::{AccountIndex, MailboxCounts};
@@ -25,7 +25,7 @@ use crate::sharing::ReadableMailboxes;
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
 
 /// Number of changed emails read in one batch.
-const CHANGES_PAGE: u32 = 1_000;
+const CHANGES_PAGE: BatchSize = BatchSize::new(1_000);
 
 /// Number of mailboxes that are read concurrently while an index is loaded.
 const MAILBOX_READS_MAX: usize = 4;
@@ -129,7 +129,7 @@ impl CurrentIndex {
     ) -> Result<bool, StoreError> {
         loop {
             let since = self.index.read().modseq;
-            let changes = store.email_changes(account, since, CHANGES_PAGE).await?;
+            let changes = store.email_changes(account, since, CHANGES_PAGE.get_u32()).await?;
             let Some(changes) = changes else {
                 return Ok(false);
             };

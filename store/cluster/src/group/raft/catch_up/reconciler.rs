@@ -9,7 +9,7 @@
 use std::{collections::VecDeque, io, mem, ops::ControlFlow, sync::Arc};
 
 use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch, LOST_BODY};
-use mailrook_types::Call;
+use mailrook_types::{BatchSize, Call};
 use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
@@ -32,14 +32,14 @@ use crate::{
 const RANGE_RECORDS: usize = 128;
 
 /// Limits on the number of ranges, and on the size of their records, compared in one round trip.
-const PAGE_RANGES: usize = 256;
+const PAGE_RANGES: BatchSize = BatchSize::new(256);
 const PAGE_BYTES: usize = 16 << 20;
 
 /// Maximum number of ranges fetched in one round trip.
 const FETCH_RANGES: usize = 64;
 
 /// Maximum number of bodies requested in one round trip.
-const BODY_KEYS: usize = 256;
+const BODY_KEYS: BatchSize = BatchSize::new(256);
 
 /// A single attempt to reconcile the staging store with the leader's checkpoint.
 pub(super) struct Reconciler<'a> {
@@ -257,7 +257,7 @@ impl Reconciler<'_> {
             Step::Body { key, is_kept } => Some((key.clone(), *is_kept)),
             Step::Record(_) => None,
         });
-        let (keys, hasher) = (keys.take(BODY_KEYS).collect::<Vec<_>>(), self.hasher);
+        let (keys, hasher) = (keys.take(BODY_KEYS.get()).collect::<Vec<_>>(), self.hasher);
         let hashed = self.with_staging(move |staging| {
             let (mut wanted, mut read_bytes) = (Vec::new(), 0);
             for (key, is_kept) in keys {
@@ -399,7 +399,7 @@ fn read_page(
             if open.records.len() >= RANGE_RECORDS || bytes >= PAGE_BYTES {
                 open.end = key.to_vec();
                 ranges.push(mem::replace(&mut open, Range::starting_at(key.to_vec())));
-                is_full = ranges.len() >= PAGE_RANGES || bytes >= PAGE_BYTES;
+                is_full = ranges.len() >= PAGE_RANGES.get() || bytes >= PAGE_BYTES;
                 if is_full {
                     return ControlFlow::Break(());
                 }

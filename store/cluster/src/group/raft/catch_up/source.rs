@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io, ops::ControlFlow, sync::Arc, time::Duration};
 
 use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView};
+use mailrook_types::BatchSize;
 use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
@@ -22,7 +23,7 @@ use crate::{
 };
 
 /// Soft limit on the record bytes in one response.
-const PATCH_BYTES: usize = 1 << 20;
+const PATCH_BYTES: BatchSize = BatchSize::new(1 << 20);
 
 /// Soft limit on the body bytes in one response. Allows 40 MiB/s per transfer with 50 ms between
 /// nodes.
@@ -94,8 +95,8 @@ impl Source {
                     run_blocking(move || source.compare(space, &start, &ranges)).await
                 }
                 ReplicaMessage::Fetch { space, ranges } => {
-                    run_blocking(move || source.patches(space, &ranges, limit.min(PATCH_BYTES)))
-                        .await
+                    let limit = limit.min(PATCH_BYTES.get());
+                    run_blocking(move || source.patches(space, &ranges, limit)).await
                 }
                 ReplicaMessage::Bodies(keys) => loop {
                     let (source, keys) = (source.clone(), keys.clone());
