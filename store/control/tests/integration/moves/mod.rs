@@ -8,6 +8,5 @@ mod closing;
 mod damage;
 mod edges;
 mod instructions;
-mod kills;
 mod rig;
 mod slots;

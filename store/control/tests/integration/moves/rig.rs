@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_cluster::{CommitPosition, ConsensusGroup, Node, NodeOptions, RaftRole};
+use mailrook_cluster::{CommitPosition, ConsensusGroup, Node, NodeOptions};
 use mailrook_control::{AccountMover, SlotMover};
 use mailrook_mailbox::{
     ShardAnswer, ShardCommand, ShardQuery, ShardReply, check_invariants, shard_digest,
@@ -23,7 +23,6 @@ use mailrook_store_client::{
     ShardClient, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_test_network::MemoryNetworkHub;
-use mailrook_test_wait::eventually;
 use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::{sync::Notify, task::JoinHandle};
@@ -137,37 +136,16 @@ impl Cluster {
         self.crash(id);
     }
 
-    /// Client without replicas of its own, which survives all nodes.
-    pub fn outside(&self) -> StoreClient {
-        self.outside_with(NodeId(99), StoreClientOptions::default())
-    }
-
-    /// The same with a short deadline. Use one at a time, as all have the same id.
+    /// Client without replicas of its own, and with a short deadline. Use one at a time, as all have the same id.
     pub fn impatient(&self) -> StoreClient {
-        let deadline = Duration::from_secs(3);
-        self.outside_with(NodeId(98), StoreClientOptions { deadline })
-    }
-
-    fn outside_with(&self, outside: NodeId, options: StoreClientOptions) -> StoreClient {
+        let options = StoreClientOptions { deadline: Duration::from_secs(3) };
         let copies: BTreeMap<ShardId, Arc<dyn ConsensusGroup>> = BTreeMap::new();
         let reach = StoreClientDependencies {
             replicas: Arc::new(copies),
-            network: Arc::new(self.hub.network_of(outside)),
+            network: Arc::new(self.hub.network_of(NodeId(98))),
             peers: Arc::new(self.ids()),
         };
-        StoreClient::new(reach, [outside.0 as u8; 16], options)
-    }
-
-    /// Current leader of a group.
-    pub async fn leader(&self, group: ShardId) -> NodeId {
-        let leads = |member: &Member| {
-            let group = member.node.group(group);
-            group.is_some_and(|group| group.status().role == RaftRole::Leader)
-        };
-        eventually(PATIENCE, &format!("a leader of {group}"), async || {
-            self.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id)
-        })
-        .await
+        StoreClient::new(reach, [98; 16], options)
     }
 
     /// Adds replicas of a group on all other nodes.

@@ -19,7 +19,7 @@ use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::sleep};
 
-use crate::simulation::{chance::Chance, merger::NotingMerger, world::Shared};
+use crate::simulation::{chance::Chance, world::Shared};
 
 /// Time after which a connection across a partition is given up.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -40,7 +40,6 @@ pub struct Agents {
     restarts: Mutex<Vec<NodeId>>,
     command_requests: AtomicU64,
     chance: Mutex<Chance>,
-    pub merger: Arc<NotingMerger>,
 }
 
 impl Agents {
@@ -51,7 +50,6 @@ impl Agents {
             restarts: Mutex::default(),
             command_requests: AtomicU64::new(0),
             chance: Mutex::new(chance),
-            merger: Arc::default(),
         }
     }
 

@@ -16,7 +16,7 @@ use mailrook_control::{
     MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, QuorumRecoveredGroups,
 };
-use mailrook_recovery::{HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent};
+use mailrook_recovery::{LocalReplicas, Member, NodeAccess, RecoveryAgent};
 use mailrook_store_client::{
     StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
@@ -191,8 +191,7 @@ pub async fn boot(boot: Boot) {
     boot.shared.agents.register(boot.id, &agent);
     *boot.client.lock() = Some(client.clone());
     *boot.slot.lock() = Some(node);
-    let merger: Arc<dyn HistoryMerger> = Arc::clone(&boot.shared.agents.merger) as _;
-    futures::future::join(agent.follow_up(&client), agent.follow_pair(&client, &merger)).await;
+    agent.follow_up(&client).await;
 }
 
 /// Applies a decision that has waited for this start, and creates the agent.

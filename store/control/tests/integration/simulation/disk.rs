@@ -22,7 +22,7 @@ pub enum Speed {
     Exactly(u64),
 }
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Group {
     entries: BTreeMap<u64, EncodedRaftEntry>,
     records: BTreeMap<RaftLogRecordKey, Vec<u8>>,
@@ -55,14 +55,6 @@ impl SimDisk {
                 chance,
             })),
         }
-    }
-
-    /// Independent copy of the present content.
-    pub fn copy(&self) -> SimDisk {
-        let inner = self.inner.lock();
-        let copy = SimDisk::new(inner.chance.clone());
-        copy.inner.lock().groups.clone_from(&inner.groups);
-        copy
     }
 
     /// Sets the speed of later syncs.

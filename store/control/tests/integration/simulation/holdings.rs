@@ -68,7 +68,7 @@ fn inboxes(view: &dyn ReadView, accounts: &[AccountId]) -> BTreeMap<AccountId, I
 }
 
 /// Reads an account's inbox, if these tables have it.
-pub fn inbox(view: &dyn ReadView, account: AccountId) -> Option<Inbox> {
+fn inbox(view: &dyn ReadView, account: AccountId) -> Option<Inbox> {
     let call = shard_query::mailboxes(account);
     let list = call.decoder.decode(execute_query(view, 0, &call.request).unwrap()).ok()??;
     let inbox = list.mailboxes.iter().find(|known| known.name == MailboxName::inbox())?;

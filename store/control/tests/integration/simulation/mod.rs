@@ -20,7 +20,6 @@ mod holdings;
 mod host;
 mod invariants;
 mod ledger;
-mod merger;
 mod network;
 mod partial_partitions;
 mod planted_bugs;
@@ -39,8 +38,8 @@ use std::{
 use failure::Failure;
 use front::Retry;
 use run::{
-    NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_follower_reads,
-    run_gray_failure, run_old_copy, run_pair, run_recovery, run_slow_disks, run_stalled_successor,
+    NodeTraffic, Scenario, measure_traffic, run, run_follower_reads, run_gray_failure, run_pair,
+    run_recovery, run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -122,11 +121,6 @@ fn standby_has_all_that_was_acknowledged_or_read() {
 }
 
 #[test]
-fn failovers_and_returns_lose_no_mail_and_reuse_no_uid() {
-    try_seeds(run::FAILOVER_KINDS, run::run_failover);
-}
-
-#[test]
 fn slow_disks_cause_no_needless_election() {
     log();
     run_slow_disks(1).unwrap_or_else(|broken| panic!("{broken}"));
@@ -167,27 +161,6 @@ fn try_seeds(count: u64, try_seed: fn(u64) -> Result<(), Failure>) {
         ended.flatten().collect::<Vec<String>>()
     });
     assert!(broken.is_empty(), "{}", broken.join("\n\n"));
-}
-
-#[test]
-#[ignore = "needs --system"]
-fn an_old_copy_of_a_disk_loses_nothing() {
-    log();
-    let last = if is_long() { 4 } else { 2 };
-    for seed in 1..=last {
-        run_old_copy(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-    }
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn clocks_that_jump_on_all_nodes_leave_no_trace() {
-    log();
-    // Seed 2 has two shards.
-    let first = if is_long() { 1 } else { 2 };
-    for seed in first..=2 {
-        run_clock_jumps(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, future::LocalBoxFuture};
-use mailrook_recovery::{Decision, Plan, RecoveryError, Survey, keep_node};
+use mailrook_recovery::{Decision, Plan, RecoveryError, Survey};
 use mailrook_types::NodeId;
 
 use crate::simulation::{agents::AdminSocket, boot::member, world::World};
@@ -18,8 +18,6 @@ pub struct RecoverCommand {
     pub node: NodeId,
     /// Nodes that the next run names as lost.
     pub lost: Vec<NodeId>,
-    /// Node that it names with `--keep` instead.
-    pub keep: Option<NodeId>,
     /// Result of the latest run that has ended by itself.
     pub result: Option<Result<(), RecoveryError>>,
     start_at_ms: u64,
@@ -29,14 +27,7 @@ pub struct RecoverCommand {
 impl RecoverCommand {
     /// Command that first runs at this simulated time.
     pub fn new(node: NodeId, lost: &[NodeId], start_at_ms: u64) -> RecoverCommand {
-        RecoverCommand {
-            node,
-            lost: lost.to_vec(),
-            keep: None,
-            result: None,
-            start_at_ms,
-            running: None,
-        }
+        RecoverCommand { node, lost: lost.to_vec(), result: None, start_at_ms, running: None }
     }
 
     /// True once a run has succeeded.
@@ -57,9 +48,6 @@ impl RecoverCommand {
         }
         let running = self.running.get_or_insert_with(|| {
             let socket = AdminSocket { shared: Arc::clone(&world.shared), node: self.node };
-            if let Some(name) = self.keep.map(|id| member(id).name) {
-                return async move { keep_node(&socket, &name).await }.boxed_local();
-            }
             recover(socket, self.lost.iter().map(|id| member(*id).name).collect()).boxed_local()
         });
         let host = world.front.handle();
@@ -84,7 +72,6 @@ async fn recover(socket: AdminSocket, lost: Vec<String>) -> Result<(), RecoveryE
             }
             None if is_decided => return Ok(()),
             None => {
-                survey.dismiss_unmerged().await?;
                 let mut groups = survey.groups();
                 groups.retain(|shard| survey.needs_recovery(*shard));
                 let plan = survey.propose(groups)?;

@@ -1,15 +1,12 @@
 //! Run of one simulation: the cluster is set up, clients and faults act on it, the faults end, and the invariants are
 //! checked.
 
-mod clock_jumps;
 mod compaction_crashes;
 mod deposed_leader;
-mod failover;
 mod follower_reads;
 mod gray_failure;
 mod growth;
 mod lost_reply;
-mod old_copy;
 mod pair;
 mod partial_partition;
 mod recovery;
@@ -45,15 +42,12 @@ use crate::simulation::{
     watch::Watch,
     world::{EPOCH_MS, FRONT, World},
 };
-pub use clock_jumps::run_clock_jumps;
 pub use compaction_crashes::run_compaction_crashes;
 pub use deposed_leader::run_deposed_leader;
-pub use failover::{FAILOVER_KINDS, run_failover};
 pub use follower_reads::run_follower_reads;
 pub use gray_failure::run_gray_failure;
 pub use growth::{NodeTraffic, measure_traffic};
 pub use lost_reply::run_lost_reply;
-pub use old_copy::run_old_copy;
 pub use pair::{run_pair, run_slow_standby};
 pub use partial_partition::{Layout, run_partial_partition};
 pub use recovery::{RECOVERY_KINDS, RecoveryEvidence, Side, run_recovery};

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -82,27 +81,8 @@ pub struct World {
     /// Number of shards, without the meta group.
     pub shards: u32,
     step_ms: u64,
-    copies: u32,
-    dir: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     _simulating: simulation::SimulationGuard,
-}
-
-/// Copy of a node's disks.
-pub struct Copy {
-    folder: PathBuf,
-    log: SimDisk,
-}
-
-fn copy_folder(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &to),
-            false => drop(fs::copy(entry.path(), to).unwrap()),
-        }
-    }
 }
 
 /// Folder in memory, where possible: the simulation's own files are not under test.
@@ -168,8 +148,7 @@ impl World {
             front: Host::start(FRONT, 0),
             shards,
             step_ms,
-            copies: 0,
-            dir,
+            _dir: dir,
             _simulating: simulating,
         }
     }
@@ -219,25 +198,6 @@ impl World {
             client: Arc::clone(&member.client),
         }));
         member.host = Some(host);
-    }
-
-    /// Copies the disks of a stopped node.
-    pub fn copy(&mut self, id: NodeId) -> Copy {
-        self.copies += 1;
-        let folder = self.dir.path().join(format!("copy-{}", self.copies));
-        let member = &self.members[&id];
-        copy_folder(&member.dir, &folder);
-        let log = member.disk.copy();
-        Copy { folder, log }
-    }
-
-    /// Restores the disks of a stopped node from a copy.
-    pub fn put_back(&mut self, id: NodeId, copy: &Copy) {
-        if let Some(member) = self.members.get_mut(&id) {
-            fs::remove_dir_all(&member.dir).unwrap();
-            copy_folder(&copy.folder, &member.dir);
-            member.disk = copy.log.copy();
-        }
     }
 
     /// Kills a node's process as `kill -9` and a power failure do, and starts it again after `down_ms`.

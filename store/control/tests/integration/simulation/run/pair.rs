@@ -63,15 +63,15 @@ pub fn run_slow_standby(scenario: Scenario) -> Result<(), Failure> {
 }
 
 /// A pair under load, whose disks are checked while time passes.
-pub(super) struct PairRun {
-    pub(super) run: Run,
-    pub(super) accounts: Vec<AccountId>,
-    pub(super) stop: Arc<AtomicBool>,
-    pub(super) chance: Chance,
-    pub(super) primary: NodeId,
-    pub(super) standby: NodeId,
+struct PairRun {
+    run: Run,
+    accounts: Vec<AccountId>,
+    stop: Arc<AtomicBool>,
+    chance: Chance,
+    primary: NodeId,
+    standby: NodeId,
     /// Number of messages that were begun before a primary was last seen alone. The standby may lack those.
-    pub(super) excused: usize,
+    excused: usize,
     /// Messages that were found on both disks.
     checked: BTreeSet<usize>,
     reads_checked: usize,
@@ -80,7 +80,7 @@ pub(super) struct PairRun {
 
 impl PairRun {
     /// Sets up two nodes with the founder as primary, and starts the clients.
-    pub(super) fn start(scenario: Scenario) -> Result<PairRun, Failure> {
+    fn start(scenario: Scenario) -> Result<PairRun, Failure> {
         let mut run = Run::with_size(scenario, (2, 1 + (scenario.seed / 2 % 2) as u32), 2);
         run.copies = 2;
         run.world.set_step(10);
@@ -113,12 +113,12 @@ impl PairRun {
     }
 
     /// True if a node acknowledges mail that the other may lack.
-    pub(super) fn is_alone(&self) -> bool {
+    fn is_alone(&self) -> bool {
         self.states().any(|state| !state.unprotected.is_empty())
     }
 
     /// True if the primary leads all groups, and waits for the standby in each.
-    pub(super) fn is_protected(&self) -> bool {
+    fn is_protected(&self) -> bool {
         self.states().filter(|state| state.partner.is_some()).count() == 2
             && !self.is_alone()
             && self.run.is_whole()
@@ -126,11 +126,7 @@ impl PairRun {
     }
 
     /// Advances until `done` returns true, for at most `max_ms`, and checks the disks meanwhile.
-    pub(super) fn until(
-        &mut self,
-        max_ms: u64,
-        done: impl Fn(&PairRun) -> bool,
-    ) -> Result<bool, Failure> {
+    fn until(&mut self, max_ms: u64, done: impl Fn(&PairRun) -> bool) -> Result<bool, Failure> {
         let end_ms = self.run.world.shared.now_ms() + max_ms;
         loop {
             self.run.step();
@@ -153,14 +149,14 @@ impl PairRun {
     }
 
     /// Waits until a few more appends are acknowledged.
-    pub(super) fn until_served(&mut self) -> Result<(), Failure> {
+    fn until_served(&mut self) -> Result<(), Failure> {
         let count = |pair: &PairRun| pair.run.ledger.lock().acknowledged_count();
         let before = count(self);
         self.expect("service", |pair| count(pair) >= before + 5)
     }
 
     /// Waits until the pair has recovered from a fault, and lets both nodes' own clients use it.
-    pub(super) fn settle(&mut self) -> Result<(), Failure> {
+    fn settle(&mut self) -> Result<(), Failure> {
         self.expect("protection", PairRun::is_protected)?;
         self.run.start_pipelines(&self.accounts, &mut self.chance);
         self.until_served()
