@@ -1,5 +1,4 @@
-//! Process of a simulated node: its groups, its front end's client, its controller, its control service and
-//! its recovery agent.
+//! Process of a simulated node: its groups, its front end's client, its controller and its control service.
 
 use std::{
     io,
@@ -8,15 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use mailrook_cluster::{
-    FreeSpaceSource, Node, NodeEnvironment, NodeOptions, QuorumRecovery, RaftRole, simulation,
-};
+use mailrook_cluster::{FreeSpaceSource, Node, NodeEnvironment, NodeOptions, RaftRole, simulation};
 use mailrook_control::{
     ClusterController, ControlService, ControlServiceContext, CredentialPresenter, FEATURE_LEVELS,
     MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, QuorumRecoveredGroups,
 };
-use mailrook_recovery::{LocalReplicas, Member, NodeAccess, RecoveryAgent};
 use mailrook_store_client::{
     StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
@@ -27,12 +23,7 @@ use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::simulation::{
-    agents::{Dialer, recovery_files},
-    disk::SimDisk,
-    tables::SimEngine,
-    world::Shared,
-};
+use crate::simulation::{disk::SimDisk, tables::SimEngine, world::Shared};
 
 /// Small, so that tables are flushed, logs are cut and snapshots are sent during a simulation.
 const WRITE_BUFFER_BYTES: usize = 24 << 10;
@@ -113,9 +104,7 @@ pub async fn boot(boot: Boot) {
     let network: Arc<dyn ClusterNetwork> = boot.shared.net.network(boot.id);
     let cluster = boot.dir.join("cluster");
     std::fs::create_dir_all(&cluster).unwrap();
-    let Some(agent) = start_agent(&boot) else { return };
     let member_list = Arc::new(MemberList::open(cluster.join("nodes"), boot.id).unwrap());
-    agent.refuse_lost(&member_list);
     let options =
         NodeOptions { known_nodes: member_list.other_members(), ..options(&boot, &network) };
     let errors_before = boot.tables.error_count();
@@ -133,15 +122,11 @@ pub async fn boot(boot: Boot) {
     for status in node.status().groups {
         if let RaftRole::Stopped { cause } = status.role
             && !has_table_errors
-            && !cause.contains("has set this replica aside")
         {
             let (id, shard) = (boot.id, status.shard);
             let what = format!("{id} does not open its copy of group {shard}: {cause}");
             boot.shared.incident(what);
         }
-    }
-    if let Err(error) = agent.attach(node_access(&boot, &node, &member_list)).await {
-        return boot.shared.incident(format!("the agent of {} does not start: {error}", boot.id));
     }
     let reach = StoreClientDependencies {
         replicas: Arc::clone(&node) as _,
@@ -188,32 +173,8 @@ pub async fn boot(boot: Boot) {
     for refusal in refusals {
         boot.shared.incident(refusal);
     }
-    boot.shared.agents.register(boot.id, &agent);
-    *boot.client.lock() = Some(client.clone());
+    *boot.client.lock() = Some(client);
     *boot.slot.lock() = Some(node);
-    agent.follow_up(&client).await;
-}
-
-/// Applies a decision that has waited for this start, and creates the agent.
-fn start_agent(boot: &Boot) -> Option<Arc<RecoveryAgent>> {
-    let (files, shared, id) = (recovery_files(&boot.dir), Arc::clone(&boot.shared), boot.id);
-    let offline = NodeOptions { disk_reserve_bytes: 0, ..NodeOptions::new(&boot.dir) };
-    let applied = files.apply(|| QuorumRecovery::open_with_environment(&offline, parts(boot)));
-    let record = applied.map_err(|error| shared.incident(format!("{id}: {error}"))).ok()?;
-    let agent = RecoveryAgent::new(files, move || shared.agents.request_restart(id));
-    agent.resume(record);
-    Some(Arc::new(agent))
-}
-
-fn node_access(boot: &Boot, node: &Arc<Node>, member_list: &Arc<MemberList>) -> NodeAccess {
-    let NodeConfig { name, address, .. } = member(boot.id);
-    let dialer = Dialer { shared: Arc::clone(&boot.shared), node: boot.id };
-    NodeAccess {
-        identity: (node.cluster_id(), boot.id),
-        member: Member { name, address },
-        replicas: LocalReplicas::Running(Arc::downgrade(node)),
-        peers: Some((Arc::clone(member_list), Arc::new(dialer) as _)),
-    }
 }
 
 fn options(boot: &Boot, network: &Arc<dyn ClusterNetwork>) -> NodeOptions {

@@ -1,5 +1,5 @@
-//! Simulation of a whole cluster in one process, determined by a seed: real nodes with their groups, controllers and
-//! clients on a simulated network, disks and clocks.
+//! Simulation of the consensus layer in one process, determined by a seed: real nodes with their groups, controllers and
+//! clients on a simulated network, disks and clocks. Recoveries and all above them belong in `tests/simulation`.
 //!
 //! A failure prints its seed: `MAILROOK_SIM_SEED=7` repeats it, and `MAILROOK_SIM_SEEDS=1000` tries that many,
 //! from `MAILROOK_SIM_FIRST_SEED` on. `RUST_LOG=mailrook=debug,openraft=info` prints a log.
@@ -7,7 +7,6 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::print_stdout, reason = "a test says how it went")]
 
-mod agents;
 pub mod boot;
 mod chance;
 mod copies;
@@ -24,7 +23,6 @@ mod network;
 mod partial_partitions;
 mod planted_bugs;
 mod probe;
-mod recover_command;
 mod run;
 mod tables;
 mod watch;
@@ -39,7 +37,7 @@ use failure::Failure;
 use front::Retry;
 use run::{
     NodeTraffic, Scenario, measure_traffic, run, run_follower_reads, run_gray_failure, run_pair,
-    run_recovery, run_slow_disks, run_stalled_successor,
+    run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -103,16 +101,6 @@ fn a_healthy_majority_serves_under_gray_failures() {
 #[test]
 fn reads_through_followers_are_linearizable_while_membership_changes() {
     try_seeds(2, run_follower_reads);
-}
-
-#[test]
-fn recoveries_neither_mix_nor_delete_histories() {
-    try_seeds(run::RECOVERY_KINDS, |seed| {
-        let begun = Instant::now();
-        let outcome = run_recovery(seed)?;
-        println!("seed {seed}: {outcome}, in {:?}", begun.elapsed());
-        Ok(())
-    });
 }
 
 #[test]

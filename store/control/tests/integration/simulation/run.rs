@@ -9,7 +9,6 @@ mod growth;
 mod lost_reply;
 mod pair;
 mod partial_partition;
-mod recovery;
 mod recreated_replicas;
 mod slow_disks;
 
@@ -50,7 +49,6 @@ pub use growth::{NodeTraffic, measure_traffic};
 pub use lost_reply::run_lost_reply;
 pub use pair::{run_pair, run_slow_standby};
 pub use partial_partition::{Layout, run_partial_partition};
-pub use recovery::{RECOVERY_KINDS, RecoveryEvidence, Side, run_recovery};
 pub use recreated_replicas::run_recreated_replicas;
 pub use slow_disks::{run_slow_disks, run_stalled_successor};
 

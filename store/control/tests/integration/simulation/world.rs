@@ -15,7 +15,6 @@ use mailrook_types::NodeId;
 use parking_lot::Mutex;
 
 use crate::simulation::{
-    agents::Agents,
     boot::{Boot, boot},
     chance::Chance,
     disk::SimDisk,
@@ -30,13 +29,9 @@ pub const FRONT: NodeId = NodeId(1 << 40);
 /// Start of the simulation, in milliseconds since 1970.
 pub const EPOCH_MS: i64 = 1_800_000_000_000;
 
-/// Time for which a process is down when it restarts itself.
-const RESTART_MS: u64 = 300;
-
 /// State shared by all parts of a simulation.
 pub struct Shared {
     pub net: SimNet,
-    pub agents: Agents,
     now_ms: AtomicU64,
     /// Events that must not occur.
     pub incidents: Mutex<Vec<String>>,
@@ -138,7 +133,6 @@ impl World {
         World {
             shared: Arc::new(Shared {
                 net: SimNet::new(step_ms, Chance::of(seed, 2)),
-                agents: Agents::new(Chance::of(seed, 40)),
                 now_ms: AtomicU64::new(0),
                 incidents: Mutex::default(),
                 failed: Mutex::default(),
@@ -235,9 +229,6 @@ impl World {
         let failed = std::mem::take(&mut *self.shared.failed.lock());
         for id in failed {
             self.crash(id, 3000);
-        }
-        for id in self.shared.agents.take_restarts() {
-            self.crash(id, RESTART_MS);
         }
         let is_waiting =
             |member: &Member| member.paused_until_ms.or(member.restart_at_ms).is_some();

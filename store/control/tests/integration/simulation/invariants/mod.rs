@@ -6,7 +6,6 @@ mod leaders_take_turns;
 mod log_time_never_goes_back;
 mod no_acknowledged_command_is_lost;
 mod reads_are_linearizable;
-pub mod recoveries;
 mod the_cluster_recovers;
 mod votes_never_go_back;
 

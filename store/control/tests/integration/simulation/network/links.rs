@@ -25,7 +25,7 @@ impl SimNet {
     ) -> Vec<String> {
         let mut inner = self.inner.lock();
         let mut others: Vec<NodeId> = inner.nodes.keys().copied().collect();
-        others.retain(|other| *other != node && !inner.separated.contains(&pair(node, *other)));
+        others.retain(|other| *other != node);
         let present = Present { handlers, introduce, handle };
         inner.nodes.insert(node, present);
         drop(inner);
@@ -90,34 +90,6 @@ impl SimNet {
             }
         }
         inner.release();
-    }
-
-    /// Cuts both directions between two nodes, which do not connect after a restart either.
-    pub fn separate(&self, one: NodeId, other: NodeId) {
-        let mut inner = self.inner.lock();
-        inner.cut.extend([(one, other), (other, one)]);
-        inner.separated.insert(pair(one, other));
-    }
-
-    /// True if the two nodes are separated.
-    pub fn is_separated(&self, one: NodeId, other: NodeId) -> bool {
-        self.inner.lock().separated.contains(&pair(one, other))
-    }
-
-    /// Lets separated nodes make new connections. Returns the reasons for which they reject each other.
-    pub fn reunite(&self) -> Vec<String> {
-        let separated = std::mem::take(&mut self.inner.lock().separated);
-        let mut refusals = Vec::new();
-        for (one, other) in separated {
-            refusals.extend(self.greet(one, &[other]));
-            let mut inner = self.inner.lock();
-            inner.cut.retain(|(from, to)| pair(*from, *to) != (one, other));
-            match inner.refused.contains(&(one, other)) {
-                true => inner.connect(one, other),
-                false => inner.reconnect(one, other),
-            }
-        }
-        refusals
     }
 
     /// Pauses a node, or lets it continue.

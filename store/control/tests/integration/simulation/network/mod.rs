@@ -74,8 +74,6 @@ struct Inner {
     /// Number of the last ping per direction.
     pinged: BTreeMap<(NodeId, NodeId), u64>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Cut pairs that exchange no hellos either.
-    separated: BTreeSet<(NodeId, NodeId)>,
     is_relaying: bool,
     /// Relays of pairs whose link is cut.
     relays: BTreeMap<(NodeId, NodeId), Relay>,
@@ -147,7 +145,6 @@ impl SimNet {
                 next_ping_ms: 0,
                 pinged: BTreeMap::new(),
                 cut: BTreeSet::new(),
-                separated: BTreeSet::new(),
                 is_relaying: false,
                 relays: BTreeMap::new(),
                 paused: BTreeSet::new(),

@@ -20,7 +20,7 @@ use crate::simulation::{
     disk::Speed,
     failure::Failure,
     front::{self, Load},
-    holdings::{holdings, logged},
+    holdings::{logged, stored},
     invariants,
 };
 
@@ -212,9 +212,9 @@ impl PairRun {
             let mut held: BTreeSet<usize> = logs.collect();
             if !due.is_subset(&held) {
                 // The log may have been compacted.
-                let replicas = holdings(world, &self.accounts).into_iter();
-                let own = replicas.filter(|of| of.node == *id && !of.is_quarantined);
-                held.extend(own.flat_map(|of| of.numbers));
+                for shard in (1..=world.shards).map(ShardId) {
+                    held.extend(stored(world, *id, shard, &self.accounts));
+                }
             }
             if let Some(number) = due.difference(&held).next() {
                 return Err(Failure::Safety(format!(
