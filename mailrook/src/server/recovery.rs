@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_admin_api::{Finding, FindingKind, Severity, Subsystem};
-use mailrook_cluster::{Node, QuorumRecovery, simulation::run_blocking};
+use mailrook_cluster::{Node, simulation::run_blocking};
 use mailrook_config::Config;
 use mailrook_recovery::{
     HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem, describe_left,
@@ -32,7 +32,7 @@ pub(super) fn agent(options: &StartOptions, listeners: &Arc<EarlyListeners>) -> 
 /// Applies a decision that has waited for this start. The store must be closed.
 pub(super) async fn apply(agent: &RecoveryAgent) -> Result<(), String> {
     let files = agent.files().clone();
-    let applied = run_blocking(move || files.apply(|| QuorumRecovery::open(&files.store))).await;
+    let applied = run_blocking(move || files.apply()).await;
     agent.resume(applied.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?);
     Ok(())
 }
@@ -51,7 +51,7 @@ pub(super) async fn attach(
         identity: identity.ok_or("the store has vanished")?,
         member: Member { name, address },
         replicas: node.map_or(LocalReplicas::Unusable, running),
-        peers: links.map(|links| (Arc::clone(&links.member_list), Arc::clone(&links.tls) as _)),
+        peers: links.map(|links| (Arc::clone(&links.member_list), Arc::clone(&links.tls))),
     };
     agent.attach(access).await.map_err(|error| error.to_string())
 }

@@ -32,17 +32,6 @@ use crate::{
 /// Time for a leader to confirm its quorum.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Connection to the agents of other nodes.
-pub trait RecoveryDialer: Send + Sync {
-    /// Sends an encoded request to a node, and returns the encoded reply.
-    fn call<'a>(
-        &'a self,
-        to: NodeId,
-        address: &'a str,
-        request: Vec<u8>,
-    ) -> BoxFuture<'a, Result<Bytes, RecoveryError>>;
-}
-
 /// Replicas of the agent's node.
 #[derive(Clone)]
 pub enum LocalReplicas {
@@ -64,7 +53,7 @@ pub struct NodeAccess {
     /// Its replicas.
     pub replicas: LocalReplicas,
     /// The other nodes; `None` on a standalone server.
-    pub peers: Option<(Arc<MemberList>, Arc<dyn RecoveryDialer>)>,
+    pub peers: Option<(Arc<MemberList>, Arc<TlsNetwork>)>,
 }
 
 /// Answers recovery requests from the command and from other nodes.
@@ -207,9 +196,16 @@ impl RecoveryAgent {
         match request {
             Request::Relay { to, address, request } => {
                 let alone = || RecoveryError::Silent("this server is standalone".to_owned());
-                let (members, dialer) = access.peers.ok_or_else(alone)?;
+                let (members, network) = access.peers.ok_or_else(alone)?;
                 let address = members.others().remove(&to).map_or(address, |known| known.address);
-                return decode_reply(&dialer.call(to, &address, request).await?);
+                let reply = network.call_recovery(to, &address, request.into()).boxed().await;
+                return decode_reply(&reply.map_err(|error| match error {
+                    RecoveryCallError::Silent(cause) => RecoveryError::Silent(cause.to_string()),
+                    RecoveryCallError::Failed(cause) => {
+                        RecoveryError::Interrupted(cause.to_string())
+                    }
+                    RecoveryCallError::Unsupported => RecoveryError::Unsupported,
+                })?);
             }
             Request::Probe { to, address } => {
                 let reply = self.call(Request::Describe.relayed(to, address)).await;
@@ -472,22 +468,5 @@ impl RecoveryChannel for RecoveryAgent {
 impl RecoveryHandler for RecoveryAgent {
     fn handle_recovery(&self, from: NodeId, request: Bytes) -> BoxFuture<'_, Bytes> {
         async move { self.answer(Some(from), &request).await.into() }.boxed()
-    }
-}
-
-impl RecoveryDialer for TlsNetwork {
-    fn call<'a>(
-        &'a self,
-        to: NodeId,
-        address: &'a str,
-        request: Vec<u8>,
-    ) -> BoxFuture<'a, Result<Bytes, RecoveryError>> {
-        let convert = |error| match error {
-            RecoveryCallError::Silent(cause) => RecoveryError::Silent(cause.to_string()),
-            RecoveryCallError::Failed(cause) => RecoveryError::Interrupted(cause.to_string()),
-            RecoveryCallError::Unsupported => RecoveryError::Unsupported,
-        };
-        async move { self.call_recovery(to, address, request.into()).await.map_err(convert) }
-            .boxed()
     }
 }

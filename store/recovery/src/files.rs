@@ -76,14 +76,12 @@ impl RecoveryFiles {
         self.store.join("LEVEL")
     }
 
-    /// Applies a decision or a return that waits for the node's start. `open` opens the store.
+    /// Applies a decision or a return that waits for the node's start.
     ///
     /// # Errors
     /// Fails if the store cannot be changed. The next call continues.
-    pub fn apply(
-        &self,
-        open: impl FnOnce() -> Result<QuorumRecovery, NodeOpenError>,
-    ) -> Result<Option<PlanRecord>, RecoveryError> {
+    pub fn apply(&self) -> Result<Option<PlanRecord>, RecoveryError> {
+        let open = || QuorumRecovery::open(&self.store);
         if let Some(yielded) = self.load_return()?.filter(|of| of.stage == ReturnStage::Yielded) {
             return self.give_up_history(yielded, open()).map(|()| None);
         }
@@ -158,7 +156,7 @@ impl RecoveryFiles {
             absence: before.as_ref().and_then(|before| before.absence),
             lost: before.map(|before| before.lost).unwrap_or_default(),
         })?;
-        self.apply(|| QuorumRecovery::open(&self.store)).map(drop)
+        self.apply().map(drop)
     }
 
     /// Stores the record. Entries and restored groups are deleted once the plan needs them no more.

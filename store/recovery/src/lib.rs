@@ -30,7 +30,7 @@ mod return_record;
 mod returning;
 mod survey;
 
-pub use agent::{LocalReplicas, NodeAccess, RecoveryAgent, RecoveryDialer};
+pub use agent::{LocalReplicas, NodeAccess, RecoveryAgent};
 pub use coordinator::RESTART_WINDOW;
 pub use files::RecoveryFiles;
 pub use follow_up::RecoveryProblem;

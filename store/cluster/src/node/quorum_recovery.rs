@@ -46,22 +46,11 @@ impl QuorumRecovery {
     pub fn open(data_dir: &Path) -> Result<QuorumRecovery, NodeOpenError> {
         // A fixed reserve would reset the automatic one.
         let options = NodeOptions { grows_disk_reserve: true, ..NodeOptions::new(data_dir) };
-        QuorumRecovery::open_with_environment(&options, NodeEnvironment::default())
-    }
-
-    /// Opens the data directory in a custom environment, for simulations.
-    ///
-    /// # Errors
-    /// See [`QuorumRecovery::open`].
-    pub fn open_with_environment(
-        options: &NodeOptions,
-        environment: NodeEnvironment,
-    ) -> Result<QuorumRecovery, NodeOpenError> {
         if DataDir::read_identity_of(&options.data_dir)?.is_none() {
             let text = format!("{} contains no data to recover", options.data_dir.display());
             return Err(NodeOpenError::Options(text));
         }
-        let mut data_dir = open_data_dir(options, environment, true)?;
+        let mut data_dir = open_data_dir(&options, NodeEnvironment::default(), true)?;
         // Replicas that cannot even run log-only must not block the recovery of the others.
         for (shard, cause) in std::mem::take(&mut data_dir.damaged) {
             let (engine, path) = (&data_dir.state_engine, data_dir.dir.group_path(shard));
