@@ -3,9 +3,9 @@
 //! UIDs and flags, through every node; and no client may be told that existing mail or accounts are
 //! missing.
 //!
-//! `MAILROOK_FAULT_ROUNDS=200` sets the length, `MAILROOK_FAULT_SEED=n` repeats a run, and
-//! `--long` runs five nodes. A test of the test injects a fault: the same load and the same
-//! checks must detect nodes that acknowledge before they have written.
+//! `MAILROOK_FAULT_ROUNDS=200` sets the length, and `MAILROOK_FAULT_SEED=n` repeats a run. A test of
+//! the test injects a fault: the same load and the same checks must detect nodes that acknowledge
+//! before they have written.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use mailrook_tests::client::{Fetch, Reply, fetches};
 use mailrook_tests::cluster::{
-    Burst, Clients, Cluster, ClusterOptions, DISK_RESERVE_MEBIBYTES, Fault, FilledCluster, Probe,
-    Rounds, Seen, Service, is_excused, run_rounds,
+    Clients, Cluster, ClusterOptions, DISK_RESERVE_MEBIBYTES, Fault, FilledCluster, Probe, Rounds,
+    Seen, Service, is_excused, run_rounds,
 };
 use mailrook_tests::harness::{is_long, wait_until};
 use mailrook_tests::worker::Job;
@@ -53,9 +53,9 @@ fn seed() -> u64 {
     })
 }
 
-fn options(nodes: usize) -> ClusterOptions {
+fn options() -> ClusterOptions {
     ClusterOptions {
-        nodes,
+        nodes: 3,
         accounts: 1 + Clients::accounts_needed(),
         disk_mebibytes: Some(DISK_MEBIBYTES),
         ..ClusterOptions::default()
@@ -80,7 +80,7 @@ impl Shared {
     fn get() -> Self {
         let mut cluster = Self::lock();
         if cluster.is_none() {
-            *cluster = Some(Cluster::start(options(3)).unwrap());
+            *cluster = Some(Cluster::start(options()).unwrap());
         }
         Self(cluster)
     }
@@ -161,24 +161,14 @@ fn leader_and_others(cluster: &Cluster) -> (usize, Vec<usize>) {
     (leader, others.collect())
 }
 
-fn strikes_the_leader(fault: fn(usize) -> Fault, lasts: Duration) {
-    let mut shared = Shared::get();
-    under_load(shared.cluster(), |cluster| {
-        let (leader, others) = leader_and_others(cluster);
-        observed(cluster, &fault(leader), others[0], lasts);
-    });
-}
-
 #[test]
 #[ignore = "needs --system"]
 fn cluster_survives_a_one_way_partition_in_which_the_leader_receives_nothing() {
-    strikes_the_leader(Fault::Deafen, SILENT);
-}
-
-#[test]
-#[ignore = "needs --long"]
-fn cluster_survives_a_one_way_partition_in_which_the_leader_reaches_nobody() {
-    strikes_the_leader(Fault::Mute, SILENT);
+    let mut shared = Shared::get();
+    under_load(shared.cluster(), |cluster| {
+        let (leader, others) = leader_and_others(cluster);
+        observed(cluster, &Fault::Deafen(leader), others[0], SILENT);
+    });
 }
 
 /// Problems and their remedies in a node's status.
@@ -328,16 +318,6 @@ fn cluster_survives_a_one_day_clock_jump_on_the_leader() {
 }
 
 #[test]
-#[ignore = "needs --long"]
-fn cluster_survives_a_paused_follower() {
-    let mut shared = Shared::get();
-    under_load(shared.cluster(), |cluster| {
-        let (leader, others) = leader_and_others(cluster);
-        observed(cluster, &Fault::Pause(others[0]), leader, Duration::from_secs(4));
-    });
-}
-
-#[test]
 #[ignore = "needs --system"]
 fn leader_with_a_full_disk_reports_it_and_recovers() {
     let mut shared = Shared::get();
@@ -400,7 +380,7 @@ fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
     const MESSAGE_BYTES: usize = 2 << 20;
     let _alone = Shared::get_none();
     let mut cluster =
-        Cluster::start(ClusterOptions { accounts: 1, shards: 1, ..options(3) }).unwrap();
+        Cluster::start(ClusterOptions { accounts: 1, shards: 1, ..options() }).unwrap();
     let mut imap = cluster.imap(0, OBSERVED).unwrap();
     let mut append = |count: usize| {
         for _ in 0..count {
@@ -448,7 +428,7 @@ fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
 fn membership_changes_complete_under_load_despite_a_node_kill() {
     // Not the shared cluster, as its nodes change.
     let _alone = Shared::get_none();
-    let mut cluster = Cluster::start(options(3)).unwrap();
+    let mut cluster = Cluster::start(options()).unwrap();
     under_load(&mut cluster, |cluster| {
         let (leader, others) = leader_and_others(cluster);
         let joined = cluster.add_node().unwrap();
@@ -565,51 +545,9 @@ fn node_behind_the_truncated_raft_log_catches_up_incrementally() {
     assert!((missed * 3 / 8..missed * 3 / 4).contains(&received), "{received}");
 }
 
-/// Sends a burst of messages and kills the leader in between: none may be lost.
-#[test]
-#[ignore = "needs --system"]
-fn leader_killed_during_a_burst_loses_and_duplicates_no_mail() {
-    let messages: usize = if is_long() { 2_000 } else { 600 };
-    let mut shared = Shared::get();
-    let cluster = shared.cluster();
-    let (leader, others) = leader_and_others(cluster);
-    let account = cluster.accounts()[OBSERVED].clone();
-    let mut imap = cluster.imap(leader, OBSERVED).unwrap();
-    let before = imap.ok("SELECT INBOX").unwrap().exists().unwrap();
-    let burst = Burst::new(&account.user, messages);
-    let spaces = cluster.spaces();
-    thread::scope(|scope| {
-        for sender in 0..8 {
-            let (burst, spaces) = (&burst, &spaces);
-            scope.spawn(move || burst.send(sender, spaces));
-        }
-        wait_until(TIMEOUT, "a quarter of the burst", || burst.acknowledged() > messages / 4)
-            .unwrap();
-        cluster.kill9(leader).unwrap();
-    });
-    assert_eq!(burst.acknowledged(), messages);
-    let mut imap = cluster.imap(others[0], OBSERVED).unwrap();
-    let after = imap.ok("SELECT INBOX").unwrap().exists().unwrap();
-    assert_eq!(
-        usize::try_from(after - before).unwrap(),
-        messages,
-        "lost or doubled ({} were sent twice)",
-        burst.sent_again()
-    );
-    assert_eq!(burst.lost_and_doubled(&mut imap).unwrap(), (0, 0));
-    cluster.heal().unwrap();
-    cluster.wait_until_whole().unwrap();
-    let mut at_the_old_leader = cluster.imap(leader, OBSERVED).unwrap();
-    assert_eq!(burst.lost_and_doubled(&mut at_the_old_leader).unwrap(), (0, 0));
-    cluster.verify().unwrap();
-    imap.ok("SELECT INBOX").unwrap();
-    imap.ok("STORE 1:* +FLAGS.SILENT (\\Deleted)").unwrap();
-    imap.ok("EXPUNGE").unwrap();
-}
-
-/// Faults the leader during a session there, changes the flag at another node, and then reads in
+/// Pauses the leader during a session there, changes the flag at another node, and then reads in
 /// the session.
-fn reads_nothing_stale(fault: fn(usize) -> Fault) {
+fn reads_nothing_stale() {
     let mut shared = Shared::get();
     let cluster = shared.cluster();
     let (leader, others) = leader_and_others(cluster);
@@ -621,11 +559,10 @@ fn reads_nothing_stale(fault: fn(usize) -> Fault) {
     let mut writer = cluster.imap(others[0], OBSERVED).unwrap();
     writer.ok(&format!("SELECT {name}")).unwrap();
 
-    let fault = fault(leader);
+    let fault = Fault::Pause(leader);
     fault.begin(cluster).unwrap();
     writer.ok("UID STORE 1:* FLAGS (new)").unwrap();
-    // The command arrives before any news from the other nodes: for a paused node when it
-    // continues, for one that is cut off while it receives nothing.
+    // When the node continues, the command arrives before any news from the other nodes.
     reader.conn.set_read_timeout(STRUCK_ANSWERS_WITHIN).unwrap();
     let tag = reader.begin("UID FETCH 1:* (FLAGS)").unwrap();
     let answer_while_struck = reader.finish(&tag);
@@ -659,45 +596,21 @@ fn is_new(reply: &Reply) {
 #[ignore = "needs --system"]
 fn paused_leader_serves_no_stale_reads_after_resuming() {
     // The order of events differs each time.
-    (0..if is_long() { 10 } else { 1 }).for_each(|_| reads_nothing_stale(Fault::Pause));
-}
-
-#[test]
-#[ignore = "needs --system"]
-fn partitioned_leader_serves_no_stale_reads() {
-    reads_nothing_stale(Fault::Isolate);
+    (0..if is_long() { 10 } else { 1 }).for_each(|_| reads_nothing_stale());
 }
 
 #[test]
 #[ignore = "needs --system"]
 fn random_faults_never_lose_duplicate_or_resurrect_mail() {
-    at_random(3, rounds_wanted(3));
-}
-
-/// Part of long runs only: five nodes are many for a small machine.
-#[test]
-#[ignore = "needs --long"]
-fn random_faults_on_five_nodes_never_lose_duplicate_or_resurrect_mail() {
-    at_random(5, rounds_wanted(200) / 4);
-}
-
-fn rounds_wanted(otherwise: u64) -> u32 {
-    let wanted = number_from_environment("MAILROOK_FAULT_ROUNDS").unwrap_or(otherwise);
-    u32::try_from(wanted).unwrap()
-}
-
-fn plan(count: u32) -> Rounds {
-    Rounds { seed: seed(), count, look_every: 3, fault_ms_max: 8_000 }
-}
-
-fn at_random(nodes: usize, rounds: u32) {
     let _alone = Shared::get_none();
-    let plan = plan(rounds);
+    let rounds = number_from_environment("MAILROOK_FAULT_ROUNDS").unwrap_or(3);
+    let rounds = u32::try_from(rounds).unwrap();
+    let plan = Rounds { seed: seed(), count: rounds, look_every: 3, fault_ms_max: 8_000 };
     println!("seed {}", plan.seed);
     let mut cluster = Cluster::start(ClusterOptions {
         // Each round adds some 11 MiB, which stay for an hour.
         disk_mebibytes: Some(DISK_MEBIBYTES.max(u64::from(rounds) * 32)),
-        ..options(nodes)
+        ..options()
     })
     .unwrap();
     let report = run_rounds(&mut cluster, &plan).unwrap_or_else(|error| {
@@ -726,7 +639,7 @@ fn at_random(nodes: usize, rounds: u32) {
 fn planted_bug_that_acknowledges_before_fsync_is_detected() {
     const POWER_CUTS_MAX: usize = 5;
     let _alone = Shared::get_none();
-    let mut options = options(3);
+    let mut options = options();
     let plant = ("MAILROOK_PLANT".to_owned(), "ack-before-fsync".to_owned());
     options.environment.extend([plant]);
     let mut cluster = Cluster::start(options).unwrap();

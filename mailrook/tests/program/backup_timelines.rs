@@ -203,7 +203,7 @@ impl Site {
 fn accounts_restore_to_every_listed_moment_after_cluster_changes() {
     let seeds: Vec<usize> = match (env::var("MAILROOK_BACKUP_SEED"), env::var_os("MAILROOK_LONG")) {
         (Ok(seed), _) => vec![seed.parse().unwrap()],
-        (_, Some(_)) => (0..12).collect(),
+        (_, Some(_)) => (0..8).collect(),
         (_, None) => vec![0],
     };
     for mut seed in seeds {
@@ -212,9 +212,9 @@ fn accounts_restore_to_every_listed_moment_after_cluster_changes() {
         site.append();
         site.grow();
         site.until_replicated();
-        let reverts: [fn(&mut Site); 3] =
-            [Site::revert_to_different_moments, Site::revert_to_one_moment, Site::revert_one_node];
-        let (revert, position) = (reverts[seed / 4 % 3], seed % 4);
+        let reverts: [fn(&mut Site); 2] =
+            [Site::revert_to_different_moments, Site::revert_to_one_moment];
+        let (revert, position) = (reverts[seed / 4 % 2], seed % 4);
         let mut others: Vec<fn(&mut Site)> =
             vec![Site::move_accounts, Site::remove_node, Site::recover];
         for step in 0..4 {

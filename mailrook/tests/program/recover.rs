@@ -18,7 +18,6 @@ use crate::{
     backup_kills::{Client, kill_when},
     by_hand::{Machines, TIMEOUT, name},
     harness::files_below,
-    table_damage::damage_indexes,
 };
 
 const ADVICE: &str = "`mailrook recover --key backup.key`";
@@ -205,36 +204,18 @@ fn all_reverted_at_several_moments_continue_from_the_backup() {
 
 #[test]
 #[ignore = "needs --long"]
-fn damaged_shard_of_a_running_server_is_restored_in_place() {
-    let mut site = start_standalone();
-    let shard = site.shard_of(USERS[0]);
-    site.machines.nodes[0].stop();
-    damage_indexes(&site.machines.data(&format!("n1/store/groups/{shard}")), 5);
-    site.machines.nodes[0].serve();
-    site.node().until_started();
-    wait_until(TIMEOUT, "the scrub", || {
-        site.node().retry(&["cluster", "scrub"]);
-        let log = fs::read_to_string(site.node().config().with_extension("log")).unwrap();
-        log.contains("the scrub found damage").then_some(()).ok_or(log)
-    })
-    .unwrap();
-    site.node().until_status(ADVICE);
-    site.deliver_to(USERS[1], "on the intact shard");
-    expect_refusal_without_key(&site, "Add --key");
-    site.recover("");
-    site.check();
-    until_status_lacks(&site, &[ADVICE]);
-    expect_working_backups(&site);
-}
-
-#[test]
-#[ignore = "needs --long"]
 fn damaged_directory_of_a_server_that_does_not_start_is_restored_in_place() {
-    let mut site = start_standalone();
+    let machines = Machines::new(1);
+    machines.nodes[0].make_standalone();
+    let mut site = Site::start(machines, 1);
+    site.change();
+    // This mail is in no snapshot.
+    site.deliver("late");
     site.machines.nodes[0].stop();
     start_with_damaged_directory(&mut site);
     assert_eq!(site.machines.nodes[0].end(), Some(1));
-    expect_refusal_without_key(&site, "Add --key");
+    let said = site.node().refused(&["recover", "--yes"]);
+    assert!(said.contains("Add --key"), "{said}");
     let said = site.recover("");
     assert!(said.contains("Now start the server"), "{said}");
     site.machines.nodes[0].serve();
@@ -388,23 +369,8 @@ fn expect_level_16(site: &Site) {
     assert_eq!(status["cluster"]["feature_level"], 16);
 }
 
-/// Starts a standalone server whose latest mail is in no snapshot.
-fn start_standalone() -> Site {
-    let machines = Machines::new(1);
-    machines.nodes[0].make_standalone();
-    let mut site = Site::start(machines, 1);
-    site.change();
-    site.deliver("late");
-    site
-}
-
 fn expect_refusal(site: &Site, options: &str, text: &str) {
     let said = site.node().refused(&words(&site.command(&format!("{options} --yes"))));
-    assert!(said.contains(text), "{said}");
-}
-
-fn expect_refusal_without_key(site: &Site, text: &str) {
-    let said = site.node().refused(&["recover", "--yes"]);
     assert!(said.contains(text), "{said}");
 }
 

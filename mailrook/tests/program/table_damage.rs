@@ -14,7 +14,7 @@ const USER: &str = "a@example.test";
 const PASSWORD: &str = "correct-horse-battery";
 
 /// Flips a bit in the first block of each table of the index, which every command reads.
-pub fn damage_indexes(groups: &Path, offset: usize) {
+fn damage_indexes(groups: &Path, offset: usize) {
     // The end of the property `rocksdb.column.family.name`, and its value.
     const OF_THE_INDEX: &[u8] = b"nameindex";
     for path in files_below(groups) {

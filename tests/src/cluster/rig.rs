@@ -284,11 +284,6 @@ impl Cluster {
         self.sweeper.lives(group)
     }
 
-    /// Forgets an adopted group that has ended.
-    pub fn disown(&mut self, group: u32) -> io::Result<()> {
-        self.sweeper.ended(group)
-    }
-
     // --- faults of one node ---
 
     /// Starts a node that does not run.

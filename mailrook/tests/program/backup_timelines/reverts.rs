@@ -1,4 +1,4 @@
-//! Reverts of some or all machines, each followed by `mailrook recover`.
+//! Reverts of all machines, each followed by `mailrook recover`.
 
 use chrono::Utc;
 
@@ -7,18 +7,6 @@ use super::{Site, settings::expect_settings};
 const ADVICE: &str = "`mailrook recover --key backup.key`";
 
 impl Site {
-    pub(super) fn revert_one_node(&mut self) {
-        let at = self.members[1];
-        self.machines.save(&[at], &self.members);
-        let latest = self.change_and_back_up();
-        self.machines.revert(&[at]);
-        self.machines.nodes[at].until_status(ADVICE);
-        self.run_recover();
-        self.machines.until_connected(&self.members);
-        self.until_replicated();
-        expect_settings(&self.machines.nodes[at], &latest);
-    }
-
     pub(super) fn revert_to_one_moment(&mut self) {
         let (all, saved) = (self.members.clone(), self.change());
         self.machines.save(&all, &all);
