@@ -386,39 +386,28 @@ impl RequestHandler {
         mailbox: MailboxId,
         after: Option<u32>,
     ) -> Result<Vec<StoredMessageInfo>, AdminError> {
-        let first = match after {
+        let mut first = match after {
             Some(after) => Uid::new(after).and_then(Uid::next),
             None => Some(Uid::MIN),
         };
-        let Some(first) = first else {
-            return Ok(Vec::new());
-        };
-        let uids = UidSet::from_range(first..=Uid::MAX);
-        let limit = BatchSize::new(PAGE as usize).get_u32();
-        let index =
-            self.mailstore.index(account.id, mailbox, uids, limit).await?.unwrap_or_default();
-        let mut uids: UidSet = index.iter().map(|entry| entry.uid).collect();
-        let mut messages = Vec::with_capacity(index.len());
-        let mut index = index.into_iter().peekable();
-        // A page of details may cover fewer UIDs than requested.
-        while !uids.is_empty() {
-            let details = self.mailstore.details(account.id, mailbox, uids.clone(), PAGE);
+        let (mut messages, limit) = (Vec::new(), BatchSize::new(PAGE as usize).get_u32());
+        // The caller takes an empty page for the end, so go on past messages that were just expunged.
+        while let Some(from) = first.filter(|_| messages.is_empty()) {
+            let uids = UidSet::from_range(from..=Uid::MAX);
+            let details = self.mailstore.details(account.id, mailbox, uids, limit);
             let details = details.await?.unwrap_or_default();
-            let Some(last) = details.last().map(|detail| detail.uid) else {
-                break;
-            };
-            for detail in details {
-                // Skip messages that were expunged in the meantime and have no details.
-                while index.next_if(|entry| entry.uid < detail.uid).is_some() {}
-                if let Some(entry) = index.next_if(|entry| entry.uid == detail.uid) {
+            first = details.last().and_then(|detail| detail.uid.next());
+            let uids = details.iter().map(|detail| detail.uid).collect();
+            let index = self.mailstore.index(account.id, mailbox, uids, limit);
+            for entry in index.await?.unwrap_or_default() {
+                if let Ok(at) = details.binary_search_by_key(&entry.uid, |detail| detail.uid) {
                     messages.push(StoredMessageInfo {
                         uid: entry.uid.get(),
                         id: entry.message.to_string(),
-                        digest: detail.hash.to_string(),
+                        digest: details[at].hash.to_string(),
                     });
                 }
             }
-            uids = uids.difference(&UidSet::from_range(Uid::MIN..=last));
         }
         Ok(messages)
     }
