@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError, assert_or_log, prefix_end};
+use mailrook_kv::{KeySpace, KvError, assert_or_log, decrease_counter, prefix_end};
 use mailrook_types::{Keyword, MailboxId, ModSeq, SystemFlags, Uid, UidSet};
 
 use crate::{
@@ -267,18 +267,20 @@ impl MailboxEdit {
             let size_bytes = self.size_of_messages(account, *block, bits, &edit.record)?;
             let (unseen, deleted) = (edit.record.unseen.and(bits), edit.record.deleted.and(bits));
             edit.record.remove(bits);
-            edit.record.size_bytes -= size_bytes;
+            edit.record.size_bytes = decrease_counter(edit.record.size_bytes, size_bytes);
             edit.commit(account, self.id);
             for table in [account_table::EXPUNGED, account_table::PURGE] {
                 let key = key::by_modseq(account.id, table, self.id, modseq.0, *block);
                 account.put(key, None, bits.encode());
             }
-            self.record.messages -= u64::from(bits.count());
-            self.record.unseen -= u64::from(unseen.count());
-            self.record.deleted -= u64::from(deleted.count());
-            self.record.size_bytes -= size_bytes;
-            account.record.messages -= u64::from(bits.count());
-            account.record.storage_bytes -= size_bytes;
+            let messages = u64::from(bits.count());
+            self.record.messages = decrease_counter(self.record.messages, messages);
+            self.record.unseen = decrease_counter(self.record.unseen, u64::from(unseen.count()));
+            self.record.deleted = decrease_counter(self.record.deleted, u64::from(deleted.count()));
+            self.record.size_bytes = decrease_counter(self.record.size_bytes, size_bytes);
+            account.record.messages = decrease_counter(account.record.messages, messages);
+            account.record.storage_bytes =
+                decrease_counter(account.record.storage_bytes, size_bytes);
         }
         self.record.highest_modseq = modseq;
         self.record.history_records += gone.len() as u32;
@@ -341,7 +343,8 @@ impl MailboxEdit {
             forgotten.push((key.to_vec(), value.to_vec()));
             Ok(ControlFlow::Continue(()))
         })?;
-        self.record.history_records -= forgotten.len() as u32;
+        self.record.history_records =
+            decrease_counter(self.record.history_records, forgotten.len() as u32);
         self.record.history_floor.0 = self.record.history_floor.0.max(floor);
         for (key, value) in forgotten {
             account.delete(key, &value);

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, ReadView, decrease_counter};
 use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, SpecialUse, UidValidity};
 
 use crate::{
@@ -213,9 +213,10 @@ pub(crate) fn delete(
 ) -> Result<(), KvError> {
     let (id, record) = (mailbox.id, mailbox.record);
     let modseq = account.modseq();
-    account.record.mailboxes -= 1;
-    account.record.messages -= record.messages;
-    account.record.storage_bytes -= record.size_bytes;
+    account.record.mailboxes = decrease_counter(account.record.mailboxes, 1);
+    account.record.messages = decrease_counter(account.record.messages, record.messages);
+    account.record.storage_bytes =
+        decrease_counter(account.record.storage_bytes, record.size_bytes);
     account.record.special_uses.retain(|(_, used_by)| *used_by != id);
     kept::folders::note_removal(account, id, record.special_use)?;
     let keys = [
@@ -313,7 +314,7 @@ pub(crate) fn unsubscribe(
 ) -> Result<(), KvError> {
     let key = key::subscription(account.id, name);
     if let Some(stored) = account.get(&key)? {
-        account.record.subscriptions -= 1;
+        account.record.subscriptions = decrease_counter(account.record.subscriptions, 1);
         account.modseq();
         account.delete(key, &stored);
         note_name_change(account, name)?;

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
+use mailrook_kv::decrease_counter;
 use mailrook_types::{FlagUpdate, Flags, MailboxId, ModSeq, SystemFlags, Uid, UidSet};
 
 use crate::{
@@ -169,8 +170,8 @@ fn store_block(
     remove_from_changed_index(account, mailbox.id, block, &by_modseq)?;
     mailbox.add_to_changed_index(account, block, now_changed)?;
     let record = &mut mailbox.record;
-    record.unseen = record.unseen - u64::from(before.0) + u64::from(after.0);
-    record.deleted = record.deleted - u64::from(before.1) + u64::from(after.1);
+    record.unseen = decrease_counter(record.unseen, u64::from(before.0)) + u64::from(after.0);
+    record.deleted = decrease_counter(record.deleted, u64::from(before.1)) + u64::from(after.1);
     Ok(())
 }
 

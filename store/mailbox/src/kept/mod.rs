@@ -13,7 +13,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, ReadView, decrease_counter};
 use mailrook_types::{AccountId, BlobHash};
 
 use crate::{
@@ -80,13 +80,14 @@ impl KeptMailEdit {
         account: &mut AccountEdit<'_>,
         StoredKeptMessage { uid, entry, removal, message }: StoredKeptMessage,
     ) -> Result<(), KvError> {
-        account.record.kept.messages -= 1;
-        account.record.kept.bytes -= u64::from(entry.size);
+        let kept = &mut account.record.kept;
+        kept.messages = decrease_counter(kept.messages, 1);
+        kept.bytes = decrease_counter(kept.bytes, u64::from(entry.size));
         let mut gone = UidBitmap::EMPTY;
         gone.insert(uid);
         let block = &mut self.block(account, uid)?.record;
         block.remove(&gone);
-        block.size_bytes -= u64::from(entry.size);
+        block.size_bytes = decrease_counter(block.size_bytes, u64::from(entry.size));
         account.delete(key::index(account.id, KEPT_MAILBOX_ID, uid), &entry.encode());
         account.delete(key::removal(account.id, entry.message), &removal.encode());
         message.release(account, (KEPT_MAILBOX_ID, uid))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_kv::{KeySpace, KvError, ReadView, Versioned, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView, Versioned, decrease_counter, prefix_end};
 use mailrook_types::{BlobHash, Domain, Timestamp};
 
 use super::{
@@ -251,8 +251,8 @@ impl<'a> QueueEdit<'a> {
         let mut totals = undeliverable_totals(self.view.as_read_view())?;
         if let Some(since) = old {
             self.delete(key::undeliverable(since.0, id));
-            totals.jobs -= 1;
-            totals.bytes -= size;
+            totals.jobs = decrease_counter(totals.jobs, 1);
+            totals.bytes = decrease_counter(totals.bytes, size);
         }
         if let Some(since) = new {
             self.put_marker(key::undeliverable(since.0, id));
@@ -307,7 +307,8 @@ impl<'a> QueueEdit<'a> {
             // This updates the destination, which may be ready earlier now.
             self.destination(&new.destination)?;
         }
-        self.summary.held = self.summary.held + u64::from(new.held) - u64::from(old.held);
+        self.summary.held =
+            decrease_counter(self.summary.held + u64::from(new.held), u64::from(old.held));
         self.put(key::job(id), new.encode());
         self.index_undeliverable(id, old.undeliverable_since(), new.undeliverable_since())
     }
@@ -325,14 +326,15 @@ impl<'a> QueueEdit<'a> {
         if let Some(claim) = old.claim {
             self.release_job(claim, id, &old.destination)?;
         }
-        self.summary.jobs -= 1;
-        self.summary.held -= u64::from(old.held);
-        self.destination(&old.destination)?.jobs -= 1;
+        self.summary.jobs = decrease_counter(self.summary.jobs, 1);
+        self.summary.held = decrease_counter(self.summary.held, u64::from(old.held));
+        let destination = self.destination(&old.destination)?;
+        destination.jobs = decrease_counter(destination.jobs, 1);
         self.delete(key::job(id));
         self.index_undeliverable(id, old.undeliverable_since(), None)?;
         let of = id.message;
         let mut message = self.message(of)?;
-        message.jobs -= 1;
+        message.jobs = decrease_counter(message.jobs, 1);
         if message.jobs > 0 {
             self.put(key::message(of), message.encode());
             return Ok(());
@@ -342,8 +344,8 @@ impl<'a> QueueEdit<'a> {
         {
             body::release_reference(self.view, self.now, &original.message.hash)?;
         }
-        self.summary.messages -= 1;
-        self.summary.bytes -= u64::from(message.size);
+        self.summary.messages = decrease_counter(self.summary.messages, 1);
+        self.summary.bytes = decrease_counter(self.summary.bytes, u64::from(message.size));
         self.delete(key::message_age(message.envelope.received.0, of));
         self.delete(key::message(of));
         body::release_reference(self.view, self.now, &message.hash).map(drop)
@@ -358,10 +360,10 @@ impl<'a> QueueEdit<'a> {
     ) -> Result<(), KvError> {
         self.delete(key::claimed(id, job));
         let destination = self.destination(destination)?;
-        destination.claimed -= 1;
+        destination.claimed = decrease_counter(destination.claimed, 1);
         destination.is_full = false;
         let mut claim = self.claim(id)?.ok_or(Damage("a job's claim is missing"))?;
-        claim.jobs -= 1;
+        claim.jobs = decrease_counter(claim.jobs, 1);
         if claim.jobs > 0 {
             self.put(key::claim(id), claim.encode());
         } else {

@@ -1,6 +1,6 @@
 //! Commands that add, change and remove accounts.
 
-use mailrook_kv::KvError;
+use mailrook_kv::{KvError, decrease_counter};
 use mailrook_types::{AccountId, Address, Feature, ShardId};
 
 use super::{CommandHandler, HandlerError, HandlerResult};
@@ -86,7 +86,7 @@ impl CommandHandler<'_, '_> {
         self.count_on_shard(record.shard, false)?;
         self.count_home(&record.home, -1)?;
         let mut row = self.require_domain(&record.address.domain)?;
-        row.accounts -= 1;
+        row.accounts = decrease_counter(row.accounts, 1);
         self.put_domain(&row);
         // The client that should remove the mail from the shard may fail; the note lets others do it.
         let removal =
@@ -185,7 +185,7 @@ impl CommandHandler<'_, '_> {
         self.put_account(record);
         if old.domain != record.address.domain {
             let mut left = self.require_domain(&old.domain)?;
-            left.accounts -= 1;
+            left.accounts = decrease_counter(left.accounts, 1);
             self.put_domain(&left);
             let mut joined = self.require_domain(&record.address.domain)?;
             joined.accounts += 1;

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use mailrook_kv::KvError;
+use mailrook_kv::{KvError, decrease_counter};
 use mailrook_types::{Address, Feature, LocalPart};
 
 use super::{CommandHandler, HandlerError, HandlerResult, limit};
@@ -190,7 +190,7 @@ impl CommandHandler<'_, '_> {
         delete(self.view, key::alias(address));
         self.replace_policy_subject(&PolicySubject::Alias(address.clone()), None)?;
         let mut row = self.require_domain(&address.domain)?;
-        row.aliases -= 1;
+        row.aliases = decrease_counter(row.aliases, 1);
         self.put_domain(&row);
         Ok(())
     }

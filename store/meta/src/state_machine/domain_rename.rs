@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use mailrook_kv::KvError;
+use mailrook_kv::{KvError, decrease_counter};
 use mailrook_types::{Address, Domain};
 
 use super::{
@@ -163,7 +163,7 @@ impl CommandHandler<'_, '_> {
             self.rewrite_alias(alias, address, rename);
             let mut old = self.require_domain(&rename.from)?;
             let mut new = self.require_domain(&rename.to)?;
-            old.aliases -= 1;
+            old.aliases = decrease_counter(old.aliases, 1);
             new.aliases += 1;
             self.put_domain(&old);
             self.put_domain(&new);

@@ -1,5 +1,6 @@
 //! Commands that manage domains and their catch-alls.
 
+use mailrook_kv::decrease_counter;
 use mailrook_types::{Address, Domain, Feature};
 
 use super::{CommandHandler, HandlerError, HandlerResult};
@@ -63,7 +64,7 @@ impl CommandHandler<'_, '_> {
     ) -> Result<(), HandlerError> {
         for address in self.leftover_aliases(row)? {
             self.remove_alias(address, &[])?;
-            row.aliases -= 1;
+            row.aliases = decrease_counter(row.aliases, 1);
         }
         Ok(())
     }

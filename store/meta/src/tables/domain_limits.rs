@@ -1,6 +1,6 @@
 //! Read access to the limits of domains, and to the quotas that count against them.
 
-use mailrook_kv::KvError;
+use mailrook_kv::{KvError, decrease_counter};
 use mailrook_types::{AccountId, Domain};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -27,8 +27,8 @@ impl QuotaTotals {
 
     /// Removes an account that was added with this quota.
     pub(crate) fn minus(mut self, quota: Option<u64>) -> QuotaTotals {
-        self.own_bytes -= u128::from(quota.unwrap_or(0));
-        self.inheriting -= u64::from(quota.is_none());
+        self.own_bytes = decrease_counter(self.own_bytes, u128::from(quota.unwrap_or(0)));
+        self.inheriting = decrease_counter(self.inheriting, u64::from(quota.is_none()));
         self
     }
 
