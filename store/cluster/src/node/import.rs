@@ -27,14 +27,13 @@ use thiserror::Error;
 
 use super::{
     NodeOpenError, PartIdentity,
-    opened_data_dir::{LOG_BYTES_MIN, initial_log_writes},
+    opened_data_dir::{LOG_BYTES_MIN, default_engine, initial_log_writes},
 };
 use crate::{
     data_dir::{DataDir, HardStateGuard, NodeIdentity, io_error, replace_file, sync_dir},
     group::raft::{StoredMembership, Vote, log_position, recovery_term, to_saved_vote},
     log::{RaftEngineLog, RaftEngineOptions, RaftLogError, RaftLogStore, log_id},
-    simulation::TABLE_ENGINE,
-    state::{AppliedState, GroupStateStore, OpenMode, RocksDbEngine, StateStoreEngine},
+    state::{AppliedState, GroupStateStore, OpenMode, StateStoreEngine},
 };
 
 /// Total write buffer size for all groups.
@@ -177,18 +176,8 @@ impl DataDirImport {
                 DataDir::open(folder, &[])?
             }
         };
-        let engine: Arc<dyn StateStoreEngine> = match TABLE_ENGINE.get() {
-            Some(simulated) => Arc::clone(simulated),
-            None => {
-                let (groups, lock) = (shards.len(), dir.lock());
-                Arc::new(
-                    RocksDbEngine::new(BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, groups, &lock)
-                        .map_err(|error| {
-                            NodeOpenError::Options(format!("cannot initialize RocksDB: {error}"))
-                        })?,
-                )
-            }
-        };
+        let engine =
+            default_engine(&dir, BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, shards.len(), None)?;
         let mut groups = BTreeMap::new();
         for shard in shards {
             let group = GroupImport::open(&engine, &dir, *shard)?;

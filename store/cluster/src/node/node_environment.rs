@@ -7,7 +7,6 @@ use crate::{
     FreeSpaceSource,
     group::raft::{WallClock, wall_clock_ms},
     log::{FatalLogErrorHandler, RaftEngineLog, RaftEngineOptions, RaftLogError, RaftLogStore},
-    simulation::TABLE_ENGINE,
     state::StateStoreEngine,
 };
 
@@ -19,7 +18,7 @@ pub(super) type LogStoreOpener = Box<
 pub struct NodeEnvironment {
     pub(super) log_store_opener: LogStoreOpener,
     pub(super) on_fatal: FatalLogErrorHandler,
-    /// State store engine; `None` for RocksDB.
+    /// State store engine; `None` for the default.
     pub(super) table_engine: Option<Arc<dyn StateStoreEngine>>,
     /// Provider of free disk space measurements; `None` for the data directory's file system.
     pub(super) disk_space: Option<Box<dyn FreeSpaceSource>>,
@@ -37,7 +36,7 @@ impl Default for NodeEnvironment {
                 Ok(Arc::new(RaftEngineLog::open(dir, options)?))
             }),
             on_fatal: FatalLogErrorHandler::abort_process(),
-            table_engine: TABLE_ENGINE.get().cloned(),
+            table_engine: None,
             disk_space: None,
             wall_clock: Arc::new(wall_clock_ms),
             log_file_bytes: None,

@@ -15,6 +15,7 @@ use crate::{
         RaftEngineOptions, RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite, SharedLog,
         WriterOptions, decode_log_id, decode_vote, encode_log_id, encode_vote,
     },
+    simulation::TABLE_ENGINE,
     startup_check::{
         GroupEvidence, LogCompaction, LogFilesReport, check_files, check_group, log_group_id,
     },
@@ -73,9 +74,15 @@ pub(super) fn open_data_dir(
         .map_err(|source| io_error("querying the free space of", dir.root(), source))?;
     let reserve = Arc::new(reserve);
     let groups = hard_state.content().groups;
-    let state_engine: Arc<dyn StateStoreEngine> = match environment.table_engine {
+    let state_engine = match environment.table_engine {
         Some(given) => given,
-        None => state_engine(options, &dir, groups.len(), environment.table_bytes_per_second)?,
+        None => default_engine(
+            &dir,
+            options.block_cache_bytes,
+            options.write_buffer_bytes,
+            groups.len().max(EXPECTED_GROUPS_MIN),
+            environment.table_bytes_per_second,
+        )?,
     };
     let opened = open_states(&state_engine, &dir, &groups)?;
     let (mut states, mut damaged) = separate_damaged(opened, has_others)?;
@@ -211,19 +218,19 @@ pub(super) fn log_only_state(
 /// with few replicas may soon get more.
 const EXPECTED_GROUPS_MIN: usize = 9;
 
-fn state_engine(
-    options: &NodeOptions,
+/// Returns RocksDB, or the engine that replaces it in a simulation.
+pub(super) fn default_engine(
     dir: &DataDir,
+    block_cache_bytes: usize,
+    write_buffer_bytes: usize,
     groups: usize,
     table_bytes_per_second: Option<i64>,
-) -> Result<Arc<RocksDbEngine>, NodeOpenError> {
-    let mut engine = RocksDbEngine::new(
-        options.block_cache_bytes,
-        options.write_buffer_bytes,
-        groups.max(EXPECTED_GROUPS_MIN),
-        &dir.lock(),
-    )
-    .map_err(|error| NodeOpenError::Options(format!("cannot initialize RocksDB: {error}")))?;
+) -> Result<Arc<dyn StateStoreEngine>, NodeOpenError> {
+    if let Some(simulated) = TABLE_ENGINE.get() {
+        return Ok(Arc::clone(simulated));
+    }
+    let mut engine = RocksDbEngine::new(block_cache_bytes, write_buffer_bytes, groups, &dir.lock())
+        .map_err(|error| NodeOpenError::Options(format!("cannot initialize RocksDB: {error}")))?;
     if let Some(bytes_per_second) = table_bytes_per_second {
         engine.limit_write_rate(bytes_per_second);
     }
