@@ -16,6 +16,8 @@ use mailrook_store_api::{SharedTables, StoreError, shard::limits::TABLE_ENTRY_BY
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::account_row::random_bytes;
+
 /// Encoded [`StoredRequest`]s, by digest. An attempt keeps the bytes for its next compare-and-swap.
 const REQUESTS: Table<Vec<u8>> = Table::new(JMAP_ANSWERS, Codec::BYTES);
 
@@ -114,14 +116,6 @@ impl RequestAttempt {
     }
 }
 
-fn random_key() -> Result<[u8; 32], StoreError> {
-    let mut key = [0; 32];
-    getrandom::fill(&mut key).map_err(|error| {
-        StoreError::Internal(format!("the random number generator failed: {error}"))
-    })?;
-    Ok(key)
-}
-
 impl AnswerStore {
     pub(super) fn new(tables: Arc<dyn SharedTables>) -> AnswerStore {
         AnswerStore { tables }
@@ -137,10 +131,13 @@ impl AnswerStore {
         let earlier = if identity.has_idempotency_key {
             REQUESTS.get(&*self.tables, &identity.digest).await?
         } else {
-            attempt.key = random_key()?;
-            match Self::replacement(&attempt, None).apply(&*self.tables).await {
-                Ok(Swap::Conflict(earlier)) => earlier,
-                Ok(Swap::Written) => Some(attempt.encode(None)),
+            attempt.key = random_bytes()?;
+            // The second swap reads the entry back, in the same commit. If the log time is far
+            // ahead, it has already expired, and `end` must not take that for another attempt.
+            let swaps = vec![Self::replacement(&attempt, None), Self::replacement(&attempt, None)];
+            match Change::apply_all(&*self.tables, swaps).await.map(|mut swaps| swaps.pop()) {
+                Ok(Some(Swap::Conflict(entry))) => entry,
+                Ok(_) => None,
                 // Run the request anyway: it may free space, or else must report the full disk to
                 // the client.
                 Err(StoreError::Full(_)) => None,
@@ -164,7 +161,7 @@ impl AnswerStore {
     /// request from now on. Returns false if another attempt ended it first, which means that two
     /// clients were waiting and this was not a retry.
     pub(super) async fn end(&self, attempt: &mut RequestAttempt) -> Result<bool, StoreError> {
-        // A request that started on a full disk has no entry.
+        // There is no entry if it expired at once, or the disk was full.
         while let Some(entry) = attempt.entry.clone() {
             let delete = REQUESTS.compare_and_delete(&attempt.identity.digest, entry);
             let result = delete.apply(&*self.tables).await;
@@ -173,8 +170,7 @@ impl AnswerStore {
                 match found.transpose()? {
                     // An attempt whose client disconnected has stored its response.
                     Some(found) if found.key == attempt.key => attempt.entry = found.entry,
-                    Some(_) => return Ok(false),
-                    None => return self.expires_at_once(attempt.identity).await,
+                    _ => return Ok(false),
                 }
                 continue;
             }
@@ -186,15 +182,6 @@ impl AnswerStore {
             }
         }
         Ok(true)
-    }
-
-    /// True if the log time is so far ahead of this node's clock that entries expire as they are
-    /// written. A missing entry is then no sign of another attempt.
-    async fn expires_at_once(&self, identity: RequestIdentity) -> Result<bool, StoreError> {
-        let probe = random_key()?;
-        REQUESTS.put(&probe, &Vec::new(), Some(identity.expires())).apply(&*self.tables).await?;
-        let removal = REQUESTS.compare_and_delete(&probe, Vec::new()).apply(&*self.tables).await?;
-        Ok(matches!(removal, Swap::Conflict(_)))
     }
 
     /// Builds a compare-and-swap on the request's entry, against the value that the attempt last saw.
@@ -255,9 +242,11 @@ mod tests {
     async fn request_runs_once_although_the_log_time_is_ahead() {
         let store = Arc::new(MemoryCluster::new());
         store.advance_log_time(2 * UNANSWERED_RETENTION);
-        let answers = AnswerStore::new(store);
+        let answers = AnswerStore::new(store.clone());
         let mut attempt =
             answers.begin(RequestIdentity::new(AccountId(1), None, b"")).await.unwrap();
+        // A later command could meet another log time.
+        store.set_reachable(false);
         assert!(answers.end(&mut attempt).await.unwrap());
     }
 
