@@ -59,12 +59,18 @@ impl From<StoreError> for SlotMoveInterruption {
 
 impl SlotMover {
     /// Moves slots until [`RUN_MAX`] elapses, `goes_on` returns false, or the slots are balanced.
+    /// Returns true if they are. `was_balanced` is the last result for the same `all`.
     pub(crate) async fn run(
         &self,
         all: &BTreeSet<ShardId>,
         able: &BTreeSet<ShardId>,
+        was_balanced: bool,
         goes_on: impl Fn() -> bool,
-    ) {
+    ) -> bool {
+        // This skips the large slot map, but never a move that another controller has begun.
+        if was_balanced && matches!(slot_move(&*self.directory).await, Ok(None)) {
+            return true;
+        }
         let end = Instant::now() + RUN_MAX;
         let mut moves = 0;
         while goes_on() && Instant::now() < end {
@@ -83,6 +89,7 @@ impl SlotMover {
         if moves > 0 {
             tracing::info!(moves, "moved slots of the cluster-wide tables");
         }
+        matches!(describe_slot_moves(&*self.directory, all).await, Ok(None))
     }
 
     /// Completes the recorded move or, if there is none, starts and completes the next one. The

@@ -32,7 +32,9 @@ const CANDIDATES_MAX: usize = MOVES_PER_COMMAND_MAX;
 #[derive(Default)]
 pub(super) struct Movers {
     /// The slot mover, while it runs.
-    slot_movers: JoinSet<()>,
+    slot_movers: JoinSet<Option<BTreeSet<ShardId>>>,
+    /// Result of the last slot mover: the shards over which the slots are balanced.
+    balanced_shards: Option<BTreeSet<ShardId>>,
     /// Account movers; each returns its move's id and whether it made progress.
     account_movers: JoinSet<(u64, bool)>,
     moves_in_flight: BTreeMap<u64, MoveLeaders>,
@@ -54,7 +56,9 @@ impl Movers {
 
     /// Starts a task that moves table slots to shards with too few of them.
     pub(super) fn balance_slots(&mut self, context: &ClusterController, cluster: &ClusterState) {
-        while self.slot_movers.try_join_next().is_some() {}
+        if let Some(ended) = self.slot_movers.try_join_next() {
+            self.balanced_shards = ended.ok().flatten();
+        }
         if !self.slot_movers.is_empty() {
             return;
         }
@@ -67,8 +71,11 @@ impl Movers {
         let able: BTreeSet<ShardId> = led.map(|group| group.shard).collect();
         let (all, node) = (cluster.shards_with_accounts.clone(), Weak::clone(&context.node));
         let goes_on = move || node.upgrade().is_some_and(|node| leads_meta_group(&node));
+        let was_balanced = self.balanced_shards.as_ref() == Some(&all);
         self.slot_movers.spawn(async move {
-            catch_panic("slot-mover", mover.run(&all, &able, goes_on)).await;
+            let run = mover.run(&all, &able, was_balanced, goes_on);
+            let is_balanced = catch_panic("slot-mover", run).await?;
+            is_balanced.then_some(all)
         });
     }
 
