@@ -101,6 +101,10 @@ fn network_error(what: impl ToString) -> RPCError<RaftTypes> {
     RPCError::Network(NetworkError::new(&io::Error::other(what.to_string())))
 }
 
+fn stream_closed_error() -> RPCError<RaftTypes> {
+    RPCError::Unreachable(Unreachable::new(&io::Error::other("the replication stream was closed")))
+}
+
 /// Responses to a stream of append requests, in the order of the requests.
 type AppendResponseStream<'s> = BoxStream<'s, Result<AppendResult<RaftTypes>, RPCError<RaftTypes>>>;
 
@@ -164,8 +168,9 @@ impl ReplicaClient {
     }
 }
 
-/// Last log ID of an in-flight request, and its share of the peer's backlog.
-type SentRequest = (Option<LogId>, BacklogShare);
+/// Last log ID of an in-flight request, and its share of the peer's backlog; `None` if the stream
+/// was closed while idle. openraft would reopen it without backoff unless that is an error.
+type SentRequest = Option<(Option<LogId>, BacklogShare)>;
 
 /// Forwards requests to the stream until either side closes. The stream's flow control limits the
 /// requests in flight.
@@ -183,14 +188,17 @@ async fn forward_requests<S>(
         let request = tokio::select! {
             biased;
             request = requests.next_request() => request,
-            // The responses are no longer wanted, or the connection has ended.
+            // The responses are no longer wanted.
             () = sent_requests.closed() => return,
-            () = outgoing.closed() => return,
+            () = outgoing.closed() => {
+                let _ = sent_requests.send(None);
+                return;
+            }
         };
         let Some(request) = request else { return };
         let item = wire::encode_append(shard, &request);
         let sent = (request.last_log_id(), backlog.add(item.len()));
-        if sent_requests.send(sent).is_err() {
+        if sent_requests.send(Some(sent)).is_err() {
             return;
         }
         let is_sent = tokio::select! {
@@ -223,7 +231,9 @@ impl AppendResponses {
             return None;
         }
         // Yields `None` once every request has been sent and has received its response.
-        let (last, share) = self.unanswered.recv().await?;
+        let Some((last, share)) = self.unanswered.recv().await? else {
+            return Some((Err(stream_closed_error()), self));
+        };
         // The first response confirms that the follower's log matches up to this point.
         let skips_confirmation = self.factory.fault_injection
             == Some(FaultInjection::AckBeforeQuorum)
@@ -246,9 +256,7 @@ impl AppendResponses {
     ) -> Result<AppendResult<RaftTypes>, RPCError<RaftTypes>> {
         match tokio::time::timeout(timeout, self.incoming.recv()).await {
             Ok(Some(item)) => self.decode_response(&item),
-            Ok(None) => Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
-                "the replication stream was closed",
-            )))),
+            Ok(None) => Err(stream_closed_error()),
             Err(_) => Err(network_error("AppendEntries timed out")),
         }
     }
@@ -351,5 +359,20 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
 
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn closing_an_idle_stream_is_reported() {
+        let (outgoing, transport) = mpsc::channel(1);
+        let (sent, mut unanswered) = mpsc::unbounded_channel();
+        drop(transport);
+        let backlog = ReplicationBacklog::default();
+        forward_requests(ShardId(1), stream::pending(), outgoing, sent, backlog).await;
+        assert!(matches!(unanswered.recv().await, Some(None)));
     }
 }
