@@ -132,12 +132,9 @@ impl AnswerStore {
             REQUESTS.get(&*self.tables, &identity.digest).await?
         } else {
             attempt.key = random_bytes()?;
-            // The second swap reads the entry back, in the same commit. If the log time is far
-            // ahead, it has already expired, and `end` must not take that for another attempt.
-            let swaps = vec![Self::replacement(&attempt, None), Self::replacement(&attempt, None)];
-            match Change::apply_all(&*self.tables, swaps).await.map(|mut swaps| swaps.pop()) {
-                Ok(Some(Swap::Conflict(entry))) => entry,
-                Ok(_) => None,
+            match Self::replacement(&attempt, None).apply(&*self.tables).await {
+                Ok(Swap::Conflict(earlier)) => earlier,
+                Ok(Swap::Written) => Some(attempt.encode(None)),
                 // Run the request anyway: it may free space, or else must report the full disk to
                 // the client.
                 Err(StoreError::Full(_)) => None,
@@ -161,7 +158,7 @@ impl AnswerStore {
     /// request from now on. Returns false if another attempt ended it first, which means that two
     /// clients were waiting and this was not a retry.
     pub(super) async fn end(&self, attempt: &mut RequestAttempt) -> Result<bool, StoreError> {
-        // There is no entry if it expired at once, or the disk was full.
+        // A request that started on a full disk has no entry.
         while let Some(entry) = attempt.entry.clone() {
             let delete = REQUESTS.compare_and_delete(&attempt.identity.digest, entry);
             let result = delete.apply(&*self.tables).await;
@@ -170,7 +167,8 @@ impl AnswerStore {
                 match found.transpose()? {
                     // An attempt whose client disconnected has stored its response.
                     Some(found) if found.key == attempt.key => attempt.entry = found.entry,
-                    _ => return Ok(false),
+                    Some(_) => return Ok(false),
+                    None => return self.expires_at_once(attempt).await,
                 }
                 continue;
             }
@@ -182,6 +180,16 @@ impl AnswerStore {
             }
         }
         Ok(true)
+    }
+
+    /// True if the log time is so far ahead that the attempt's entry expires as it is written. Its
+    /// absence is then no sign of another attempt. One commit writes and deletes it.
+    async fn expires_at_once(&self, attempt: &mut RequestAttempt) -> Result<bool, StoreError> {
+        attempt.entry = None;
+        let delete = REQUESTS.compare_and_delete(&attempt.identity.digest, attempt.encode(None));
+        let swaps = vec![Self::replacement(attempt, None), delete];
+        let swaps = Change::apply_all(&*self.tables, swaps).await?;
+        Ok(matches!(swaps[..], [Swap::Written, Swap::Conflict(None)]))
     }
 
     /// Builds a compare-and-swap on the request's entry, against the value that the attempt last saw.
@@ -241,13 +249,14 @@ mod tests {
     #[tokio::test]
     async fn request_runs_once_although_the_log_time_is_ahead() {
         let store = Arc::new(MemoryCluster::new());
-        store.advance_log_time(2 * UNANSWERED_RETENTION);
         let answers = AnswerStore::new(store.clone());
-        let mut attempt =
-            answers.begin(RequestIdentity::new(AccountId(1), None, b"")).await.unwrap();
-        // A later command could meet another log time.
-        store.set_reachable(false);
-        assert!(answers.end(&mut attempt).await.unwrap());
+        // The time jumps during the first request, and is ahead before the second.
+        for _ in 0..2 {
+            let identity = RequestIdentity::new(AccountId(1), None, b"");
+            let mut attempt = answers.begin(identity).await.unwrap();
+            store.advance_log_time(2 * UNANSWERED_RETENTION);
+            assert!(answers.end(&mut attempt).await.unwrap());
+        }
     }
 
     #[test]
