@@ -109,7 +109,13 @@ mod tests {
     use mailrook_store_memory::MemoryCluster;
 
     use super::*;
-    use crate::fetch_auto_rebalance;
+    use crate::{
+        fetch_auto_rebalance,
+        quota::{
+            KeptMailUse::{Begun, Possible},
+            note_kept_mail,
+        },
+    };
 
     // Settings as 0.5.0 stores them.
     const KEPT: (&str, &str) = ("kept-mail", r#""begun""#);
@@ -131,6 +137,16 @@ mod tests {
             (AutoShards, rebalancing.is_some_and(|it| it.adds_shards)),
         ];
         features.into_iter().filter_map(|(feature, is_on)| is_on.then_some(feature)).collect()
+    }
+
+    #[tokio::test]
+    async fn restored_kept_mail_is_no_sign_of_an_opt_out() {
+        let store = MemoryCluster::with_directory_at(16);
+        for (noted, is_opt_out) in [(Possible, false), (Begun, true), (Possible, true)] {
+            note_kept_mail(&store, noted).await.unwrap();
+            let opt_outs = UnsetDefaults::read(&store).await.unwrap().opt_outs;
+            assert_eq!(opt_outs.contains(&KeptMail), is_opt_out);
+        }
     }
 
     #[tokio::test]

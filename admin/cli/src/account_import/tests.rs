@@ -259,6 +259,17 @@ fn every_line_with_data_is_in_the_report() {
 }
 
 #[test]
+fn line_inside_a_cell_never_becomes_an_account() {
+    for notes in [" \"x\nb@a.test,pw,y\"", "\"x\nb@a.test,pw,y\" ", "\"a 5\" x\nb@a.test,pw,y\nz\""]
+    {
+        let text = format!("email,password,notes\na@a.test,pw,{notes}\nc@a.test,pw,\n");
+        let found = lines(&text, &plaintext());
+        assert!(!found.concat().contains("b@a.test"), "{found:?}");
+        assert!(found.last().unwrap().ends_with("c@a.test password PLAIN"), "{found:?}");
+    }
+}
+
+#[test]
 fn only_quotes_around_a_whole_password_are_removed() {
     for (text, expected) in [
         ("email\tpw\na@a.test\tun\"quoted\"\n", "un\"quoted\""),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use mailrook_limits::retention::{RetentionPolicy, apply_retention};
+use mailrook_limits::retention::{Autoexpunge, RetentionPolicy, age, apply_retention};
 use mailrook_recovery_state::has_unmerged_history;
 use mailrook_store_api::{
     MailstoreCalls,
@@ -60,10 +60,10 @@ impl Visit<'_> {
         if state.messages == 0 || state.retention.has_legal_hold || self.policy.has_legal_hold {
             return Ok(());
         }
-        let keep_deleted = self.policy.ages.keep_deleted();
+        // No time is set only below level 17, to which a recovery may have taken the directory back.
+        let days = self.policy.ages.keep_deleted_days.or(Some(Autoexpunge::KEEP_DELETED_DAYS));
+        let keep_deleted = age(days).unwrap_or_default();
         let cutoff = match &page.clock {
-            // Only below level 17, to which a recovery may have taken the directory back.
-            _ if self.policy.ages.keep_deleted_days.is_none() => Timestamp(i64::MIN),
             _ if keep_deleted.is_zero() => Timestamp(i64::MAX),
             Some(clock) => clock.cutoff(keep_deleted),
             None => return Ok(()),

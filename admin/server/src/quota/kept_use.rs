@@ -12,20 +12,25 @@ use serde::{Deserialize, Serialize};
 
 const USE: Setting<'static, KeptMailUse> = Setting::new("kept-mail", Codec::JSON);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum KeptMailUse {
-    /// Left by an interrupted first start of 0.5.0.
-    Founding,
+pub(crate) enum KeptMailUse {
+    /// Kept mail was restored, or the first start of 0.5.0 was interrupted.
+    #[serde(rename = "founding")]
+    Possible,
+    /// A time was set. If none is set now, the site has opted out.
     Begun,
 }
 
 /// Makes the sweep look for kept mail from now on. Must precede whatever keeps it.
-pub(crate) async fn note_kept_mail(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
-    USE.update(directory, |_| Ok::<_, StoreError>(Some(KeptMailUse::Begun))).await.map(drop)
+pub(crate) async fn note_kept_mail(
+    directory: &dyn AccountDirectory,
+    new: KeptMailUse,
+) -> Result<(), StoreError> {
+    USE.update(directory, |old| Ok::<_, StoreError>(old.max(Some(new)))).await.map(drop)
 }
 
-/// True if a time for keeping deleted mail has ever been set, or kept mail has been restored.
+/// True if a time for keeping deleted mail has ever been set, or 0.5.0 has restored kept mail.
 pub(crate) async fn has_used_kept_mail(
     directory: &dyn AccountDirectory,
 ) -> Result<bool, StoreError> {

@@ -221,7 +221,9 @@ impl QuotaSweeper {
         let rules = self.rules.get(&*admin.directory).await?;
         let legal_holds = self.legal_holds.get(&*admin.directory).await?;
         let built_in = Autoexpunge::built_in(&*admin.directory).await?;
-        let clock = match rules.is_empty() && built_in == Autoexpunge::default() {
+        let may_have_kept_mail =
+            rules.keeps_deleted() || may_have_kept_mail(&*admin.directory).await?;
+        let clock = match rules.is_empty() && !may_have_kept_mail {
             true => ExpiryClock::stop(&*admin.tables).await.map(|()| None)?,
             false => Some(ExpiryClock::advance(&*admin.tables, now).await?),
         };
@@ -232,8 +234,7 @@ impl QuotaSweeper {
             now,
             clock,
             expires_mail: pass.expires_mail,
-            may_have_kept_mail: rules.keeps_deleted()
-                || may_have_kept_mail(&*admin.directory).await?,
+            may_have_kept_mail,
             full_disks: self.full_disks.clone(),
             ration_bytes: relief.ration_bytes.into(),
             disk_cutoff: relief.cutoff,

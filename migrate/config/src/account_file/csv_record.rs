@@ -3,7 +3,7 @@
 //! The csv crate accepts an unclosed quote, and reads `"a"b` as `ab`. A cell may be a password, so
 //! a row fails unless its cells, written again, give its text.
 
-use std::iter;
+use std::{iter, ops::RangeInclusive};
 
 use csv::{ReaderBuilder, StringRecord, Terminator};
 
@@ -12,8 +12,6 @@ use super::options::Dialect;
 const UNCLOSED: &str = "a double quote is not closed, or does not enclose the whole cell; double \
                         the quotes within a quoted cell, or specify --dialect sql for mysql --batch";
 const HIDES_ROWS: &str = "a double quote is not closed, and hides the following rows";
-const MAY_BE_CELL: &str =
-    "the line may be part of a cell above, whose double quotes are misplaced; correct that row";
 
 /// Maximum number of times that the lines after an unclosed quote are read again.
 const RESTARTS_MAX: usize = 100;
@@ -41,21 +39,13 @@ impl Cell {
     }
 }
 
-/// Like [`rows`], but also fails those between a misplaced quote and the next unpaired one, which
-/// may be the end of its cell.
-pub(super) fn all_rows(text: &str, separator: char, dialect: Option<Dialect>) -> Vec<Row<'_>> {
-    let (mut all, mut failed) = (Vec::<Row<'_>>::new(), None);
-    for row in rows(text, separator, dialect) {
-        let (is_misquoted, may_close) = (row.cells.is_err(), has_unpaired_quote(row.source));
-        all.push(row);
-        if let Some(next) = failed.take_if(|_| may_close) {
-            for row in all[next..].iter_mut().filter(|row| row.cells.is_ok()) {
-                row.cells = Err(MAY_BE_CELL);
-            }
-        }
-        failed = failed.or(is_misquoted.then_some(all.len()));
-    }
-    all
+/// Returns the lines that may be part of a cell: those after a row with a misplaced quote, up to the
+/// last quote that could close it.
+pub(super) fn doubtful_lines(rows: &[Row<'_>]) -> Option<RangeInclusive<usize>> {
+    let has_stray_quote = |cell: &Cell| !cell.is_quoted && cell.text.contains('"');
+    let may_close =
+        |row: &&Row<'_>| row.cells.as_ref().map_or(true, |it| it.iter().any(has_stray_quote));
+    Some(rows.iter().find(|row| row.cells.is_err())?.line + 1..=rows.iter().rfind(may_close)?.line)
 }
 
 /// Reads the rows of a text with LF line ends. A row with an unclosed quote ends with its first line.
@@ -121,7 +111,7 @@ fn read_to_closing_quote(text: &str, separator: char) -> Option<(&str, Vec<Cell>
         (end, is_open) = (end + line.len(), is_open ^ has_unpaired_quote(line));
         !is_open
     })?;
-    let row = text[..end].trim_suffix('\n');
+    let row = Some(text[..end].trim_suffix('\n')).filter(|row| row.contains('\n'))?;
     // UTF-8 has no such byte.
     let mut reader =
         reader_builder(separator).terminator(Terminator::Any(0xFF)).from_reader(row.as_bytes());
@@ -206,7 +196,7 @@ mod tests {
             for (before, after) in [("", " "), (" ", ""), ("  ", "  ")] {
                 let written = format!("{before}\"{}\"{after}", cell.replace('"', "\"\""));
                 let text = format!("x,{written},{written}\nnext");
-                let found = all_rows(&text, ',', None);
+                let found = Vec::from_iter(rows(&text, ',', None));
                 let expected = vec![Cell { text: cell.to_owned(), is_quoted: true }; 2];
                 assert_eq!(found[0].cells.as_ref().map(|it| it[1..].to_vec()), Ok(expected));
                 assert_eq!((found[1].line, found[1].source), (text.lines().count(), "next"));
@@ -215,12 +205,18 @@ mod tests {
     }
 
     #[test]
-    fn no_line_of_a_misquoted_cell_is_a_row() {
-        for (first, last) in [("\"a", "c\"d"), ("\"a \"b\" c", "d\""), ("\"a\"b\",\"c", "d\"")] {
-            let text = format!("x,{first}\nb@a.test,pw\n{last}\nnext,\"1\n2\"\n");
-            let found = all_rows(&text, ',', None);
-            let read = found.iter().filter(|row| row.cells.is_ok()).map(|row| row.line);
-            assert_eq!((found.len(), Vec::from_iter(read)), (4, vec![4]), "{text}");
+    fn all_later_lines_of_a_misquoted_cell_are_in_doubt() {
+        for first in ["\"a", "\"a 5\" disk", "\"a\"b\",\"c", "\"a\"b\na 3\" disk"] {
+            for last in ["c\"d", "and a 3\" disk\"", "\"d"] {
+                let text = format!("x,{first}\nb@a.test,pw\n{last}\nnext,\"1\n2\"\n");
+                let found = Vec::from_iter(rows(&text, ',', None));
+                let doubtful = doubtful_lines(&found);
+                let is_sure = |row: &&Row<'_>| {
+                    row.cells.is_ok() && doubtful.as_ref().is_none_or(|it| !it.contains(&row.line))
+                };
+                let sure = Vec::from_iter(found.iter().filter(is_sure).map(|row| row.source));
+                assert_eq!(sure, ["next,\"1\n2\"\n"], "{text}");
+            }
         }
     }
 
@@ -228,7 +224,8 @@ mod tests {
     fn misplaced_quote_fails_only_its_own_line() {
         for bad in ["\"a", "\"a\"b", "\"a\"b\"", "\"a\"\"", "x, \"a,b", "x, \"a\"b\"c\""] {
             let text = format!("\n{bad}\n\nc\n\"d\"\n");
-            let found = all_rows(&text, ',', None);
+            let found = Vec::from_iter(rows(&text, ',', None));
+            assert!(doubtful_lines(&found).unwrap().is_empty(), "{bad}");
             let found = found.iter().map(|row| (row.line, row.cells.is_ok()));
             assert_eq!(Vec::from_iter(found), [(2, false), (4, true), (5, true)], "{bad}");
         }

@@ -12,6 +12,7 @@ use super::{
 };
 
 pub(super) const COMMENT: &str = "begins with #, which marks a comment";
+const MAYBE_CELL: &str = "the line may be part of a cell above, whose double quotes are misplaced";
 const MAYBE_COMMENT: &str = "the row begins with #, and may be commented out; specify \
                              --commented-rows skip or --commented-rows read";
 const MAYBE_SQL: &str = "a database and a spreadsheet mean different things by a cell of this \
@@ -67,7 +68,10 @@ impl Table<'_> {
             }
         }
         let lines_before = head.matches('\n').count();
-        for row in csv_record::all_rows(body, self.header.separator, self.options.dialect) {
+        let rows =
+            Vec::from_iter(csv_record::rows(body, self.header.separator, self.options.dialect));
+        let doubtful = csv_record::doubtful_lines(&rows);
+        for row in rows {
             let line = lines_before + row.line;
             let item = match row.cells.map(|cells| Record { table: self, cells }) {
                 Ok(record) if record.repeats_header() => {
@@ -78,6 +82,9 @@ impl Table<'_> {
                         "line {line} looks like the header row of another table; split the file, \
                          or specify --header-line"
                     ));
+                }
+                Ok(_) if doubtful.iter().any(|lines| lines.contains(&row.line)) => {
+                    Some(Item::Failed(MAYBE_CELL.to_owned()))
                 }
                 Ok(record) => record.classify(row.source, line),
                 Err(reason) => Some(Item::Failed(reason.to_owned())),
