@@ -78,7 +78,8 @@ impl MessageAuthenticator {
     }
 
     /// Authenticates a message as of a Unix time in seconds.
-    pub async fn verify_at(
+    #[cfg(test)]
+    pub(crate) async fn verify_at(
         &self,
         octets: &[u8],
         spf: SpfOutcome,

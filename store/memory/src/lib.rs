@@ -808,9 +808,11 @@ impl SharedTables for MemoryCluster {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         async move {
-            let entries = self.read_shard(shard_query::table_scan(table, prefix, None, limit))?;
-            let entries = entries.expect("the only shard has all slots").into_iter();
-            Ok(entries.map(|(_, key, value)| (key, value)).collect())
+            let scan = ShardQuery::TableScan { table, prefix, after: None, limit };
+            let ShardAnswer::TableEntries(entries) = self.shard_query(&scan)? else {
+                unreachable!("the only shard has all slots");
+            };
+            Ok(entries.into_iter().map(|(_, key, value)| (key, value)).collect())
         }
         .boxed()
     }

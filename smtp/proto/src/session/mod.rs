@@ -397,7 +397,8 @@ impl SmtpSession {
     }
 
     /// True after a successful AUTH.
-    pub fn is_authenticated(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_authenticated(&self) -> bool {
         self.authenticated
     }
 

@@ -321,18 +321,6 @@ calls! {
         ShardAnswer::TableValues(values) => values,
     }
 
-    /// Reads a page of table entries from all slots of the shard.
-    pub fn table_scan(
-        table: SharedTableId,
-        prefix: Vec<u8>,
-        after: Option<(u16, Vec<u8>)>,
-        limit: u32,
-    ) -> Result<Vec<ScannedEntry>, SlotNotHere> {
-        ShardQuery::TableScan { table, prefix, after, limit };
-        ShardAnswer::TableEntries(entries) => Ok(entries),
-        ShardAnswer::SlotNotHere => Err(SlotNotHere),
-    }
-
     /// Reads a page of table entries, and lists the requested slots that are on other shards.
     pub fn table_scan_slots(
         table: SharedTableId,
