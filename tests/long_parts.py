@@ -31,7 +31,7 @@ PARTS = {
     "upgrade": Part(("tests/tests/upgrade",), "dev", "program namespaces"),
     "faults": Part(("tests/tests/faults", "tests/tests/damage"), "long", "program namespaces"),
     "sogo": Part(("tests/tests/sogo",), "dev", "program sogo"),
-    "sites": Part(("tests/simulat",), "long", ""),
+    "sites": Part(("tests/simulat",), "simulation", ""),
     "black-box": Part(("tests/",), "long", "program clients extras"),
     "program": Part(("mailrook/",), "long", "program clients extras"),
     "webmail": Part((WEBMAIL,), "dev", "program clients"),

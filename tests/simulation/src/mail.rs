@@ -1,6 +1,6 @@
 //! The messages of a run. A number identifies each, and determines its content.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use mailrook_simulated_os::Chance;
@@ -22,6 +22,12 @@ impl fmt::Display for MessageId {
 pub fn identify(text: &str) -> Option<MessageId> {
     let subject = text.lines().find_map(|line| line.strip_prefix("Subject: ")).unwrap_or(text);
     subject.trim().strip_prefix(SUBJECT)?.parse().ok().map(MessageId)
+}
+
+/// Finds all messages that a text names.
+pub fn mentioned_in(text: &str) -> BTreeSet<MessageId> {
+    let number = |rest: &str| rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok();
+    text.split(SUBJECT).skip(1).filter_map(number).map(MessageId).collect()
 }
 
 /// Returns a message. `fields` are further lines of its header.

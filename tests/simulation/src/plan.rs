@@ -3,12 +3,19 @@
 //! An event chooses its node, user and messages only when it happens, with a generator of its own. So
 //! any sublist of the events is a valid plan.
 
+use std::panic::Location;
+
 use mailrook_simulated_os::Chance;
 
-use crate::actors::{ADMIN_ACTIONS, Action, CLIENT_ACTIONS, FAULTS, IDLE, OPERATOR_VISIT, SETTLE};
+use crate::actors::{
+    ADMIN_ACTIONS, Action, CLIENT_ACTIONS, FAILOVER, FAULTS, IDLE, OPERATOR_VISIT, SETTLE,
+};
 
 /// Minimum number of client operations in a plan.
 const CLIENT_OPERATIONS_MIN: usize = 100;
+
+/// Size from which a batch is taken to count bytes, not items.
+const BATCH_BYTES_MIN: usize = 100_000;
 
 /// Shape and features of a site.
 #[derive(Clone, Debug)]
@@ -21,7 +28,7 @@ pub struct SitePlan {
     pub has_catch_all: bool,
     pub has_sieve: bool,
     pub has_word_index: bool,
-    /// True for the smallest log and buffers that the configuration allows.
+    /// True for the smallest log and buffers that the configuration allows, and for small batches.
     pub has_small_buffers: bool,
 }
 
@@ -58,9 +65,9 @@ pub fn events(seed: u64) -> Vec<Event> {
     let mut actions = Vec::new();
     for phase in 0..=phases {
         if phase > 0 {
-            if chance.percent(12) {
-                actions.push(&SETTLE);
-            }
+            let is_calm = phase == 1 || chance.percent(12);
+            actions.extend((is_calm && phase > 1).then_some(&SETTLE));
+            actions.extend((is_calm && chance.percent(60)).then_some(&FAILOVER));
             actions.extend((0..chance.range(1, 3)).map(|_| faults.draw(chance)));
             if chance.percent(75) {
                 actions.push(&OPERATOR_VISIT);
@@ -77,6 +84,12 @@ pub fn events(seed: u64) -> Vec<Event> {
         }
     }
     actions.into_iter().enumerate().map(|(number, action)| Event { number, action }).collect()
+}
+
+/// Lowers the size of a batch to a few items, or to a small part of its bytes.
+pub fn small_batch_size(seed: u64, declared_at: &Location<'_>, size: usize) -> usize {
+    let chance = &mut Chance::of(seed, (u64::from(declared_at.line()) << 32) + size as u64);
+    if size < BATCH_BYTES_MIN { 2 + chance.index(6) } else { size >> chance.range(5, 9) }
 }
 
 /// True if the site and the names of the events, joined by `; `, contain `texts` in this order.

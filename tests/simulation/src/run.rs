@@ -8,11 +8,12 @@ use std::{
 };
 
 use mailrook_simulated_os::{self as os, Chance, Exit};
+use mailrook_types::SIMULATED_BATCH_SIZE;
 
 use crate::{
-    actors::{Actor, FAULTS, SETTLE, Turn},
+    actors::{Actor, FAILOVER, FAULTS, SETTLE, Turn},
     checker::{AccountId, Circumstance, Rule, audit},
-    plan::{Event, SitePlan},
+    plan::{Event, SitePlan, small_batch_size},
     report::Report,
     world::{INTERNET, World, internet, tables},
 };
@@ -23,6 +24,10 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Runs a plan in the working directory, which must be empty. A process can do that once.
 pub fn run(seed: u64, site: SitePlan, events: Vec<Event>) -> Report {
     tables::install();
+    if site.has_small_buffers {
+        SIMULATED_BATCH_SIZE
+            .get_or_init(|| Box::new(move |at, size| small_batch_size(seed, at, size)));
+    }
     let report = os::run(seed, INTERNET, move || {
         let world = &*Box::leak(Box::new(World::new(site)));
         report_panics(world);
@@ -110,7 +115,7 @@ impl Driver {
     fn start(&mut self, Event { number, action }: Event) -> bool {
         let (world, mut chance) = (self.world, Chance::of(self.seed, 100 + number as u64));
         let is_settle = std::ptr::eq(action, &SETTLE);
-        if is_settle {
+        if is_settle || std::ptr::eq(action, &FAILOVER) {
             self.wait_for_actors();
         }
         // Often none, so that faults strike requests in flight.
@@ -130,7 +135,11 @@ impl Driver {
             world.ledger().history.is_calm = false;
         }
         let act = move || {
-            let result = (action.run)(&mut Turn::new(world, chance, node, account));
+            let turn = &mut Turn::new(world, chance, node, account);
+            if action.actor == Actor::User && turn.chance.percent(15) {
+                turn.kills_after = Some(Duration::from_millis(turn.chance.range(0, 100)));
+            }
+            let result = (action.run)(turn);
             let subject = match action.actor {
                 Actor::Driver => String::new(),
                 _ => format!(", user{account} at {}", node.name()),

@@ -55,6 +55,7 @@ pub fn run(turn: &mut Turn) -> io::Result<String> {
         if matches!(operation.as_str(), "mailbox-move" | "rebalance") {
             turn.note(Circumstance::AccountMove);
         }
+        turn.world.ledger().accounts[turn.account].was_shared |= operation == "mailbox-share";
         let result = call(&turn.node, operation, &body).json();
         reply = result.map_err(|error| io::Error::other(format!("{operation}: {error}")))?;
         turn.world.reach(&format!("chore: {operation}"));

@@ -15,6 +15,7 @@ use crate::{
     checker::Circumstance,
     world::{
         World,
+        program::run_for,
         site::{Node, Power},
         tables,
     },
@@ -39,6 +40,7 @@ pub static FAULTS: &[Action] = &[
     action("VM snapshot", 1, Actor::Driver, snapshot),
     action("revert", 2, Actor::Driver, revert),
     action("lost machine", 3, Actor::Driver, destroy),
+    action("hasty recovery", 1, Actor::Driver, hasty_recovery),
     action("hibernation", 1, Actor::Driver, hibernation),
 ];
 
@@ -136,14 +138,17 @@ fn partition(turn: &mut Turn) -> io::Result<String> {
     let (side, is_one_way) = (some_of(turn, all.clone()), turn.chance.percent(20));
     let what =
         format!("{} from {}", if is_one_way { "one way" } else { "both ways" }, names(&side));
-    for_a_while(turn, what, move |is_on| {
-        for (from, to) in side.iter().flat_map(|from| all.iter().map(move |to| (from, to))) {
-            if !side.contains(to) {
-                from.machine.set_cut(to.machine, is_on);
-                to.machine.set_cut(from.machine, is_on && !is_one_way);
-            }
+    for_a_while(turn, what, move |is_on| cut_off(&side, &all, [is_on, is_on && !is_one_way]))
+}
+
+/// Drops what `side` sends to the rest of `all`, what it receives from them, or both.
+pub fn cut_off(side: &[Node], all: &[Node], [outward, inward]: [bool; 2]) {
+    for (from, to) in side.iter().flat_map(|from| all.iter().map(move |to| (from, to))) {
+        if !side.contains(to) {
+            from.machine.set_cut(to.machine, outward);
+            to.machine.set_cut(from.machine, inward);
         }
-    })
+    }
 }
 
 fn slow_link(turn: &mut Turn) -> io::Result<String> {
@@ -200,10 +205,14 @@ fn deferring_mx(turn: &mut Turn) -> io::Result<String> {
 fn clock_jump(turn: &mut Turn) -> io::Result<String> {
     let seconds =
         [3, 600, 86_400, 100 * 86_400][turn.chance.index(4)] * [1, -1][turn.chance.index(2)];
-    let node = turn.node;
+    // All clocks may jump together, but not so far that kept mail or the queue expires.
+    let nodes =
+        if seconds > 86_400 { vec![turn.node] } else { some_of(turn, turn.world.site.existing()) };
     turn.note(Circumstance::ClockJump);
-    for_a_while(turn, format!("{seconds} s on {}", node.name()), move |is_on| {
-        node.machine.set_clock_error(seconds * 1_000 * i64::from(is_on));
+    for_a_while(turn, format!("{seconds} s on {}", names(&nodes)), move |is_on| {
+        for node in &nodes {
+            node.machine.set_clock_error(seconds * 1_000 * i64::from(is_on));
+        }
     })
 }
 
@@ -266,12 +275,28 @@ fn destroy(turn: &mut Turn) -> io::Result<String> {
     let world = turn.world;
     let lost = some_of(turn, world.site.existing());
     spare_a_directory(world, &lost)?;
-    for node in &lost {
-        turn.note(Circumstance::LostMachine);
-        world.site.power_off(*node, Power::Destroyed);
-        world.ledger().history.lose_disk(node.index, Duration::ZERO);
-    }
+    lost.iter().for_each(|node| world.destroy(*node));
     Ok(names(&lost))
+}
+
+/// Declares most nodes of a cluster lost, and interrupts that when they come back.
+fn hasty_recovery(turn: &mut Turn) -> io::Result<String> {
+    let (world, site) = (turn.world, &turn.world.site);
+    let lost = Vec::from_iter(site.existing().into_iter().filter(|node| *node != turn.node));
+    if world.plan.nodes != 3 || lost.len() != 2 {
+        return Err(not_applicable());
+    }
+    spare_a_directory(world, &lost)?;
+    lost.iter().for_each(|node| site.power_off(*node, Power::Off));
+    sleep(Duration::from_secs(5));
+    turn.note(Circumstance::Recovery);
+    world.ledger().history.fork_before(now());
+    world.ledger().history.choices += 1;
+    let timeout = Duration::from_millis(turn.chance.range(0, 8_000));
+    let command = format!("recover --yes --lost {}", names(&lost).replace(' ', ""));
+    let exit = run_for(&turn.node, &command, timeout).exit;
+    lost.iter().for_each(|node| site.start(*node));
+    Ok(format!("{}, {exit:?} within {timeout:?}", names(&lost)))
 }
 
 /// Lets some time pass.

@@ -2,6 +2,7 @@
 
 mod admin;
 pub mod chores;
+mod failover;
 mod faults;
 pub mod imap;
 pub mod jmap;
@@ -9,7 +10,7 @@ pub mod operator;
 pub mod pop3;
 mod smtp;
 
-use std::{collections::BTreeSet, io, path::Path, time::Duration};
+use std::{collections::BTreeSet, io, path::Path, thread::sleep, time::Duration};
 
 pub use admin::{ADMIN_ACTIONS, add_account, search, undelete};
 pub use faults::{FAULTS, hibernate};
@@ -90,6 +91,9 @@ pub static CLIENT_ACTIONS: &[Action] = &[
 /// The operator looks at `status`, and follows its advice.
 pub static OPERATOR_VISIT: Action = action("operator visit", 1, Actor::Driver, operator::visit);
 
+/// One node of a healthy cluster fails, while a client works at another.
+pub static FAILOVER: Action = action("failover", 1, Actor::Driver, failover::run);
+
 /// Nothing happens for a while, so that background jobs meet the faults.
 pub static IDLE: Action = action("idle", 1, Actor::Driver, faults::idle);
 
@@ -105,6 +109,8 @@ pub struct Turn {
     pub account: AccountId,
     pub moment: Moment,
     pub began: Duration,
+    /// Time after which the administrator kills a long command.
+    pub kills_after: Option<Duration>,
     /// Nodes that were switched on when the turn began.
     running: Vec<Node>,
 }
@@ -115,7 +121,16 @@ impl Turn {
         set_server(node.address());
         set_patience(CLIENT_TIMEOUT);
         let (began, running) = (now(), world.site.running());
-        Turn { world, chance, node, account, moment: Moment::Any, began, running }
+        Turn {
+            world,
+            chance,
+            node,
+            account,
+            moment: Moment::Any,
+            began,
+            kills_after: None,
+            running,
+        }
     }
 
     /// Address of the account.
@@ -126,6 +141,17 @@ impl Turn {
     /// Runs a command on the node, and returns its output.
     pub fn command(&self, arguments: &str) -> io::Result<String> {
         program::run_for(&self.node, arguments, 2 * CLIENT_TIMEOUT).checked()
+    }
+
+    /// Like [`Turn::command`], for one of several steps, between which it may be killed.
+    pub fn long_command(&self, arguments: &str) -> io::Result<String> {
+        let Some(timeout) = self.kills_after else {
+            return self.command(arguments);
+        };
+        // The server may still be working on the last step.
+        program::run_for(&self.node, arguments, timeout)
+            .checked()
+            .inspect_err(|_| sleep(CLIENT_TIMEOUT))
     }
 
     /// Notes a circumstance.

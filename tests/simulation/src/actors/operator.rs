@@ -3,7 +3,12 @@
 //! Advice has conditions, such as "if it is lost for good". The operator knows the state of the
 //! machines, and so judges those by the command alone.
 
-use std::{collections::BTreeSet, io, thread::sleep, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    thread::{self, sleep},
+    time::Duration,
+};
 
 use mailrook_simulated_os::now;
 use serde_json::{Value, json};
@@ -97,6 +102,10 @@ fn amended(command: &str, refusal: &str) -> Option<String> {
     }
 }
 
+fn keep(node: Node) -> String {
+    format!(" --keep {}", node.name())
+}
+
 struct Operator<'a> {
     turn: &'a mut Turn,
     /// Commands that have not helped, with their nodes.
@@ -130,7 +139,23 @@ impl Operator<'_> {
         if self.round.is_multiple_of(4) {
             self.failed.clear();
         }
-        later.iter().chain(earlier).any(|(node, text)| self.follow(*node, text, 2))
+        self.wipe_refused_nodes(complaints)
+            || later.iter().chain(earlier).any(|(node, text)| self.follow(*node, text, 2))
+    }
+
+    /// Stops and empties the nodes that run although they were declared lost, as `status` advises.
+    fn wipe_refused_nodes(&self, complaints: &[(Node, String)]) -> bool {
+        let world = self.turn.world;
+        let mut refused = world.site.existing();
+        refused.retain(|node| {
+            let problem = format!("{} was declared lost, but is running", node.name());
+            complaints.iter().any(|(_, text)| text.contains(&problem))
+        });
+        for node in &refused {
+            world.tell(&format!("operator wipes {}", node.name()));
+            world.destroy(*node);
+        }
+        !refused.is_empty()
     }
 
     /// Follows the advice in `text`, and in the output of its commands down to `depth`.
@@ -174,7 +199,7 @@ impl Operator<'_> {
                 }
                 if words.contains(&"--keep") {
                     let is_split = world.site.running().len() == 2;
-                    command += &is_split.then(|| format!(" --keep {}", node.name()))?;
+                    command += &is_split.then(|| keep(node))?;
                 }
                 if words.contains(&"--start-afresh") {
                     command += is_last_resort.then_some(" --start-afresh")?;
@@ -214,9 +239,19 @@ impl Operator<'_> {
                 .tell(&format!("operator at {}: {command}, killed after {timeout:?}", node.name()));
             run_for(&node, command, timeout);
         }
+        // A second operator may have the same idea.
+        let other = self.turn.chance.pick(&world.site.running()).copied();
+        let other = other.filter(|it| is_recovery && *it != node && self.turn.chance.percent(15));
+        let second = other.map(|other| {
+            let command = command.replace(&keep(node), &keep(other));
+            world.tell(&format!("second operator at {}: {command}", other.name()));
+            thread::spawn(move || program::run(&other, &command).is_success())
+        });
         let output = program::run(&node, command);
+        let has_second_worked =
+            second.is_some_and(|it| it.join().expect("a panic ends the real process"));
         world.tell(&format!("operator at {}: {command}: {:?}", node.name(), output.exit));
-        if output.is_success() {
+        if output.is_success() || has_second_worked {
             let mut ledger = world.ledger();
             ledger.history.choices += usize::from(is_recovery && command != "recover --yes");
             if ledger.history.choices > 1 {

@@ -7,7 +7,7 @@ use mailrook_tests::client::{Smtp, dot_stuffed};
 
 use super::{PASSWORD, Turn, connect_tls, not_applicable};
 use crate::{
-    checker::{DOMAIN, Filing, Place, Rule, Sending},
+    checker::{Account, DOMAIN, Filing, Place, REVOCATION_DELAY, Rule, Sending},
     mail,
     world::internet::CORRESPONDENT,
 };
@@ -41,12 +41,26 @@ fn deliver_to(turn: &mut Turn, recipient: &str) -> io::Result<String> {
     reply.expect(250)?;
     let id = ledger.new_message(turn.account);
     ledger.messages[id.0].is_delivered = true;
+    let time = turn.began.saturating_sub(REVOCATION_DELAY);
+    let forwarding = &ledger.accounts[turn.account].is_forwarding;
+    let is_off = forwarding.is_since(false, time, &ledger.history, turn.moment);
+    ledger.messages[id.0].unforwarded_at =
+        is_off.then(|| forwarding.requested().filter(|it| *it).count());
     drop(ledger);
     let is_filed = turn.world.plan.has_sieve && turn.account == 0 && turn.chance.percent(40);
     let (folder, field) = if is_filed { ("Projects", "X-Project: yes\r\n") } else { ("INBOX", "") };
     let message = mail::compose(id, CORRESPONDENT, recipient, field);
     let place = Place::Folder(Filing { folder, is_flagged: false });
     let description = turn.place(&[(id, place)], || send_data(&mut smtp, &message))?;
+    let ledger = turn.world.ledger();
+    let Account { is_forwarding, is_disabled, .. } = &ledger.accounts[turn.account];
+    let is_forwarded = is_forwarding.is_since(true, time, &ledger.history, turn.moment)
+        && is_disabled.is_since(false, time, &ledger.history, turn.moment)
+        && !ledger.history.has_forked();
+    drop(ledger);
+    if is_forwarded {
+        turn.change(|ledger| &mut ledger.messages[id.0].sending, Sending::Submitted, || Ok(()))?;
+    }
     let _ = smtp.quit();
     Ok(description)
 }

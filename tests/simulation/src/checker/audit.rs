@@ -1,16 +1,26 @@
 //! Heals the site, and then checks all rules on every node.
 
-use std::{collections::BTreeSet, io, sync::atomic::Ordering, thread::sleep, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    sync::atomic::Ordering,
+    thread::sleep,
+    time::Duration,
+};
 
 use mailrook_simulated_os::Chance;
 use mailrook_tests::client::set_patience;
 use serde_json::json;
 
-use super::{AccountId, Exception, Fact, Filing, Ledger, Listing, Moment, Place, Receipt, Rule};
+use super::{
+    Account, AccountId, Exception, Fact, Filing, History, Ledger, Listing, Moment, Place, Receipt,
+    Rule,
+};
 use crate::{
     actors::{
         Turn, hibernate,
-        imap::{FOLDERS, Session},
+        imap::{self, FOLDERS, Session},
         jmap, operator, pop3, search, undelete,
     },
     world::{program, site::Node, tables},
@@ -45,6 +55,7 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
     }
     let receipt =
         world.ledger().history.audit_receipt(BTreeSet::from_iter(nodes.iter().map(|it| it.index)));
+    check_doubtful_accounts(turn, nodes[0], &receipt);
     let accounts = world.ledger().existing_accounts();
     for account in accounts {
         if let Err(error) = check_account(turn, account, &nodes, &receipt) {
@@ -159,7 +170,7 @@ fn check_account(
     pop3::read(turn)?;
     let has_hold =
         program::call(&node, "legal-hold/list", &json!({})).checked()?.contains(&address);
-    let mut ledger = world.ledger();
+    let ledger = &mut *world.ledger();
     if ledger.accounts[account].has_legal_hold.certain(&ledger.history) == Some(true) && !has_hold {
         ledger.violate(Rule::LegalHoldsLast, format!("the legal hold of user{account} is gone"));
     }
@@ -167,7 +178,13 @@ fn check_account(
     known.exists.confirm(true, receipt.clone());
     known.is_disabled.confirm(false, receipt.clone());
     known.has_legal_hold.confirm(has_hold, receipt.clone());
-    confirm_mail(&mut ledger, account, &first.unwrap_or_default(), receipt);
+    for fact in [&mut known.is_shared, &mut known.is_forwarding] {
+        confirm_possible(fact, &ledger.history, receipt);
+        if ledger.history.has_forked() {
+            fact.request(false);
+        }
+    }
+    confirm_mail(ledger, account, &first.unwrap_or_default(), receipt);
     Ok(())
 }
 
@@ -188,10 +205,14 @@ fn confirm_mail(ledger: &mut Ledger, account: AccountId, listing: &Listing, rece
             );
         }
         confirm_any(&mut message.place, &places, Place::Nowhere, receipt);
-        let states =
-            Vec::from_iter(message.sending.possible(&ledger.history, None).iter().map(|it| it.0));
-        confirm_any(&mut message.sending, &states, states[0], receipt);
+        confirm_possible(&mut message.sending, &ledger.history, receipt);
     }
+}
+
+/// Confirms a fact that the audit does not read, with all doubt about it.
+fn confirm_possible<T: Copy + PartialEq>(fact: &mut Fact<T>, history: &History, receipt: &Receipt) {
+    let values = Vec::from_iter(fact.possible(history, None).iter().map(|it| it.0));
+    confirm_any(fact, &values, values[0], receipt);
 }
 
 fn confirm_any<T: Copy + PartialEq>(
@@ -205,19 +226,48 @@ fn confirm_any<T: Copy + PartialEq>(
     values.iter().filter(|value| **value != first).for_each(|value| fact.request(*value));
 }
 
-/// Runs the state machine's own check on each replica of a shard.
+/// Learns which accounts exist after requests without a reply, and tries to use the removed ones.
+fn check_doubtful_accounts(turn: &mut Turn, node: Node, receipt: &Receipt) {
+    let world = turn.world;
+    let Ok(listed) = program::call(&node, "account-list", &json!({})).checked() else {
+        return;
+    };
+    let count = world.ledger().accounts.len();
+    for id in 0..count {
+        let exists = {
+            let ledger = &mut *world.ledger();
+            let Account { address, exists, .. } = &mut ledger.accounts[id];
+            let known = exists.certain(&ledger.history);
+            if known != Some(true) {
+                exists.confirm(known.unwrap_or(listed.contains(address.as_str())), receipt.clone());
+            }
+            known
+        };
+        if exists == Some(false) {
+            imap::try_access(&mut healed_turn(turn, node, id));
+        }
+    }
+}
+
+/// Compares the replicas that have applied the same entries, and runs the shards' own check.
 fn check_replicas(ledger: &mut Ledger) {
-    for (folder, tables) in tables::open_tables() {
+    let mut first = BTreeMap::new();
+    for (folder, applied, tables) in tables::open_tables() {
         let group =
             folder.parent().filter(|group| group.parent().is_some_and(|it| it.ends_with("groups")));
-        if group.is_none_or(|group| group.ends_with("0")) {
+        let Some(group) = group.and_then(Path::file_name) else {
             continue;
-        }
-        match mailrook_mailbox::check_invariants(&tables) {
-            Ok(problems) if problems.is_empty() => {}
-            found => {
-                ledger.violate(Rule::InvariantsHold, format!("{}: {found:?}", folder.display()))
-            }
+        };
+        let other = first.entry((group.to_owned(), applied)).or_insert_with(|| tables.clone());
+        let problems = if !other.pairs().eq(tables.pairs()) {
+            Ok(vec!["it differs from another replica".to_owned()])
+        } else if group == "0" {
+            continue;
+        } else {
+            mailrook_mailbox::check_invariants(&tables)
+        };
+        if !problems.as_ref().is_ok_and(Vec::is_empty) {
+            ledger.violate(Rule::InvariantsHold, format!("{}: {problems:?}", folder.display()));
         }
     }
 }

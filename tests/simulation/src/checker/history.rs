@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_simulated_os::now;
 
-use super::Exception;
+use super::{Exception, Moment};
 use crate::plan::SitePlan;
 
 /// Value that clients or the operator have set, with all its changes.
@@ -80,6 +80,20 @@ impl<T: Copy + PartialEq> Fact<T> {
     /// Returns the value, if the site must show just that once it has healed.
     pub fn certain(&self, history: &History) -> Option<T> {
         only(&self.possible(history, None))
+    }
+
+    /// True if the site must have shown just `value` from `time` on.
+    pub fn is_since(&self, value: T, time: Duration, history: &History, moment: Moment) -> bool {
+        let is_due = |change: &Change<T>| change.receipt.as_ref().is_some_and(|it| it.at <= time);
+        let mut latest = self.changes.iter().rev().take_while(|change| change.value == value);
+        let has_always_been = self.first == value && latest.clone().count() == self.changes.len();
+        only(&self.possible(history, moment.exception())) == Some(value)
+            && (has_always_been || latest.any(is_due))
+    }
+
+    /// Lists all values that have been requested.
+    pub fn requested(&self) -> impl Iterator<Item = T> {
+        self.changes.iter().map(|change| change.value)
     }
 
     /// Returns the value, if the site must show just that even now.

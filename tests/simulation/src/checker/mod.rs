@@ -13,7 +13,7 @@ use std::{
 
 pub use history::{Fact, History, Receipt};
 use mailrook_simulated_os::{log, now};
-pub use observations::{Listing, Moment};
+pub use observations::{Listing, Moment, REVOCATION_DELAY};
 pub use rules::{Circumstance, Exception, Rule, Violation};
 
 use crate::{mail::MessageId, plan::SitePlan};
@@ -21,7 +21,7 @@ use crate::{mail::MessageId, plan::SitePlan};
 /// The site's domain.
 pub const DOMAIN: &str = "example.org";
 
-/// Index of an account. The first is the target of the catch-all.
+/// Index of an account. The first is the target of the catch-all, and of all shares.
 pub type AccountId = usize;
 
 /// State of a stored message.
@@ -66,8 +66,12 @@ pub struct Account {
     pub exists: Fact<bool>,
     pub is_disabled: Fact<bool>,
     pub has_legal_hold: Fact<bool>,
-    /// Time at which the account was last disabled.
-    pub disabled_at: Duration,
+    /// True if the first account may read its INBOX.
+    pub is_shared: Fact<bool>,
+    /// True once anybody else may have had access to it.
+    pub was_shared: bool,
+    /// True if a copy of its mail goes to the remote correspondent.
+    pub is_forwarding: Fact<bool>,
 }
 
 /// Knowledge of a message.
@@ -81,6 +85,8 @@ pub struct Message {
     pub submission: Option<String>,
     /// True if it came by SMTP.
     pub is_delivered: bool,
+    /// Number of times that forwarding had been turned on, if it was off when the message came.
+    pub unforwarded_at: Option<usize>,
     /// True once `restore deleted` has been asked for it.
     pub is_undeleted: bool,
     /// True once it has been deleted under a legal hold.
@@ -154,7 +160,9 @@ impl Ledger {
             exists: Fact::new(false),
             is_disabled: Fact::new(false),
             has_legal_hold: Fact::new(false),
-            disabled_at: Duration::ZERO,
+            is_shared: Fact::new(false),
+            was_shared: false,
+            is_forwarding: Fact::new(false),
         });
         self.accounts.len() - 1
     }
@@ -190,6 +198,7 @@ impl Ledger {
             sending: Fact::new(Sending::NotSubmitted),
             submission: None,
             is_delivered: false,
+            unforwarded_at: None,
             is_undeleted: false,
             is_held: false,
             has_failed: false,

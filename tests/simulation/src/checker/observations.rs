@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_simulated_os::now;
 
-use super::{AccountId, Exception, Ledger, Place, Rule, Sending, history::Possibility};
+use super::{AccountId, Exception, Ledger, Message, Place, Rule, Sending, history::Possibility};
 use crate::mail::MessageId;
 
-/// Time within which all nodes refuse a disabled account.
-const REVOCATION_DELAY: Duration = Duration::from_secs(10);
+/// Time within which all nodes follow a change of an account.
+pub const REVOCATION_DELAY: Duration = Duration::from_secs(10);
 
 /// State of the site during a read.
 #[derive(Clone, Copy, PartialEq)]
@@ -113,14 +113,8 @@ impl Ledger {
 
     /// Judges a message that an account's client has seen under a name, such as a UIDL.
     pub fn check_name(&mut self, account: AccountId, name: String, id: MessageId) {
-        let (address, owner) = (self.accounts[account].address.clone(), self.messages[id.0].owner);
-        // Mail for an account that was lost is mail for an unknown address.
-        let is_caught =
-            self.messages[id.0].is_delivered && !self.existing_accounts().contains(&owner);
-        if owner != account && !is_caught {
-            let owner = &self.accounts[owner].address;
-            self.violate(Rule::MailIsPrivate, format!("{address} has {id} of {owner}, as {name}"));
-        }
+        let address = self.accounts[account].address.clone();
+        self.check_owner(account, &name, id);
         match self.names.insert((account, name.clone()), id) {
             Some(other) if other != id => {
                 self.violate(
@@ -130,6 +124,27 @@ impl Ledger {
             }
             _ => {}
         }
+    }
+
+    /// Judges the privacy of a message that `source` shows in an account.
+    pub fn check_owner(&mut self, account: AccountId, source: &str, id: MessageId) {
+        let Message { owner, is_delivered, .. } = self.messages[id.0];
+        // Mail for an account that was lost is mail for an unknown address.
+        let is_caught = is_delivered && account == 0 && !self.existing_accounts().contains(&owner);
+        if owner != account && !is_caught {
+            self.violate(
+                Rule::MailIsPrivate,
+                format!("user{account} has {id} of user{owner}: {source}"),
+            );
+        }
+    }
+
+    /// Returns the folder by which the checker knows the mail in `folder`.
+    pub fn original_folder(&mut self, account: AccountId, folder: &str) -> String {
+        let original =
+            folder.strip_prefix("Recovered/").filter(|_| self.accounts[account].was_shared);
+        self.exceptions.extend(original.map(|_| Exception::FiledPrivately));
+        original.unwrap_or(folder).to_owned()
     }
 
     /// Like [`Ledger::check_name`], for a UID. `folder` includes the UIDVALIDITY.
@@ -157,19 +172,32 @@ impl Ledger {
         self.exceptions.insert(Exception::NamesForgotten);
     }
 
-    /// Judges a successful login that began at `began`.
+    /// Judges a successful login, or a read in an open session, that began at `began`.
     pub fn check_login(&mut self, account: AccountId, began: Duration, moment: Moment) {
-        let known = &self.accounts[account];
-        let is_disabled = match moment {
-            Moment::Any => known.is_disabled.certain_now(&self.history),
-            Moment::Healed => known.is_disabled.certain(&self.history),
-        };
-        if is_disabled == Some(true) && known.disabled_at + REVOCATION_DELAY < began {
-            self.violate(
-                Rule::RevocationsLast,
-                format!("{} is disabled, and logs in", known.address),
-            );
+        let (known, time) = (&self.accounts[account], began.saturating_sub(REVOCATION_DELAY));
+        if known.is_disabled.is_since(true, time, &self.history, moment)
+            || known.exists.is_since(false, time, &self.history, moment)
+        {
+            let description = format!("{} is disabled or removed, and is served", known.address);
+            self.violate(Rule::RevocationsLast, description);
         }
+    }
+
+    /// Judges a successful read of another account's INBOX that began at `began`.
+    pub fn check_shared_read(
+        &mut self,
+        (reader, owner): (AccountId, AccountId),
+        began: Duration,
+        moment: Moment,
+    ) {
+        let (is_shared, time) =
+            (&self.accounts[owner].is_shared, began.saturating_sub(REVOCATION_DELAY));
+        let rule = match is_shared.requested().any(|it| it) && reader == 0 {
+            true if !is_shared.is_since(false, time, &self.history, moment) => return,
+            true => Rule::RevocationsLast,
+            false => Rule::MailIsPrivate,
+        };
+        self.violate(rule, format!("user{reader} reads the INBOX of user{owner}"));
     }
 
     /// Notes that the remote MX host has accepted a message.
@@ -178,6 +206,15 @@ impl Ledger {
         message.arrivals_at_mx += 1;
         if message.arrivals_at_mx > 1 {
             self.exceptions.insert(Exception::SentTwice);
+        }
+        let forwarding = &self.accounts[message.owner].is_forwarding;
+        if message.is_delivered && forwarding.requested().any(|it| it) {
+            let is_off =
+                message.unforwarded_at == Some(forwarding.requested().filter(|it| *it).count());
+            if is_off && !self.history.has_forked() {
+                self.violate(Rule::RevocationsLast, format!("{id} is still forwarded"));
+            }
+            return;
         }
         match message.sending.certain_now(&self.history) {
             Some(Sending::Cancelled) => {

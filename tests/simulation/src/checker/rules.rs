@@ -16,17 +16,17 @@ pub enum Rule {
     AccountsLast,
     /// Deleted mail can be restored.
     DeletedMailIsKept,
-    /// Submitted mail reaches the next hop.
+    /// Submitted and forwarded mail reaches the next hop.
     SubmittedMailIsSent,
     /// Cancelled mail does not.
     CancelledMailIsNotSent,
     /// A UID, UIDL or JMAP ID that a client has seen never names another message.
     NamesAreUnique,
-    /// New mail gets a higher UID than any that a client has seen.
+    /// New mail gets a higher UID than any that a client has seen, and shows in open sessions.
     UidsAscend,
     /// Nobody gets mail that is not theirs.
     MailIsPrivate,
-    /// A disabled account cannot log in.
+    /// A disabled or removed account is not served, and a share or forwarding that has ended stays so.
     RevocationsLast,
     /// A legal hold stays in force, and so does the mail that was deleted under it.
     LegalHoldsLast,
@@ -38,7 +38,10 @@ pub enum Rule {
     AdviceHeals,
     /// After "all is well", every node serves every account.
     HealthySiteServes,
-    /// No process panics, and no replica violates an invariant of its state machine.
+    /// If one node of a healthy cluster fails, clients of the others see no error.
+    FailoverIsUnnoticed,
+    /// No process panics. No replica violates an invariant of its state machine, or differs from
+    /// another at the same position.
     InvariantsHold,
 }
 
@@ -66,7 +69,7 @@ pub enum Exception {
     AllCopiesLost,
     /// After a fork of history, earlier changes may be missing until the site has healed.
     UnmergedHistory,
-    /// A fork may undo flag changes, moves and deletions, and a moved message may be in both folders.
+    /// A fork may undo flag changes, moves, deletions, new shares and new forwarding, and a moved message may be in both folders.
     ChangeUndoneByFork,
     /// A fork may leave an account without its password, or disabled.
     LoginLost,
@@ -74,6 +77,8 @@ pub enum Exception {
     NamesForgotten,
     /// A standalone server whose disk is full erases kept mail.
     KeptMailErased,
+    /// Restored and merged mail of a shared account may be in a private subfolder of `Recovered`.
+    FiledPrivately,
     /// The next hop may get a message twice.
     SentTwice,
 }

@@ -7,12 +7,17 @@ pub mod program;
 pub mod site;
 pub mod tables;
 
-use std::{net::Ipv4Addr, sync::atomic::AtomicBool};
+use std::{collections::BTreeMap, net::Ipv4Addr, sync::atomic::AtomicBool, time::Duration};
 
 use mailrook_simulated_os::log;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::{checker::Ledger, plan::SitePlan, report::Report};
+use crate::{
+    actors::imap::OpenSession,
+    checker::{AccountId, Circumstance, Ledger},
+    plan::SitePlan,
+    report::Report,
+};
 
 /// Working directory, by a name that is the same in each run.
 pub const ROOT: &str = "/proc/self/cwd";
@@ -30,6 +35,8 @@ pub struct World {
     pub hibernation: Mutex<()>,
     /// Nodes that the latest fault has struck.
     pub victims: Mutex<Vec<site::Node>>,
+    /// IMAP session that each user has left open.
+    pub sessions: Mutex<BTreeMap<AccountId, OpenSession>>,
     ledger: Mutex<Ledger>,
     pub report: Mutex<Report>,
 }
@@ -42,6 +49,7 @@ impl World {
             is_mx_deferring: AtomicBool::new(false),
             hibernation: Mutex::default(),
             victims: Mutex::default(),
+            sessions: Mutex::default(),
             ledger: Mutex::new(Ledger::new(&plan)),
             report: Mutex::default(),
             plan,
@@ -51,6 +59,14 @@ impl World {
     /// Locks the ledger.
     pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock()
+    }
+
+    /// Destroys a machine with its disk.
+    pub fn destroy(&self, node: site::Node) {
+        self.site.power_off(node, site::Power::Destroyed);
+        let mut ledger = self.ledger();
+        ledger.circumstances.insert(Circumstance::LostMachine);
+        ledger.history.lose_disk(node.index, Duration::ZERO);
     }
 
     /// Counts something that the run has reached.

@@ -43,13 +43,17 @@ pub fn install() {
     TABLE_ENGINE.get_or_init(|| Arc::new(Engine));
 }
 
-/// Returns the directory and the content of each store that a running process has open.
-pub fn open_tables() -> Vec<(PathBuf, MemorySnapshot)> {
+/// Returns the directory, the applied position and the content of each store that a running process
+/// has open.
+pub fn open_tables() -> Vec<(PathBuf, Option<Vec<u8>>, MemorySnapshot)> {
     let opened = OPENED.lock();
     let open = opened.iter().filter(|(process, _)| process.exit().is_none());
     let open = open.filter_map(|(_, tables)| tables.upgrade());
     let open = open.filter(|tables| !tables.is_closed.load(Ordering::Relaxed));
-    open.map(|tables| (tables.folder.clone(), tables.store.snapshot())).collect()
+    open.map(|tables| {
+        (tables.folder.clone(), tables.record.lock().clone(), tables.store.snapshot())
+    })
+    .collect()
 }
 
 impl StateStoreEngine for Engine {
