@@ -21,7 +21,7 @@ use rustix::{
 use crate::{
     checker::{Rule, Violation},
     plan,
-    report::Report,
+    report::{Report, fixed_words},
     world::{ROOT, config::CERTIFICATE},
 };
 
@@ -33,6 +33,10 @@ const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Start of the name of a run's working directory.
 const DIRECTORY_PREFIX: &str = "mailrook-simulation.";
+
+/// Settings with which `malloc` keeps freed memory, and shares it among the threads.
+const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.tcache_count=256:\
+    glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=1073741824";
 
 /// User and group `nobody`. Commands that root runs would switch the user of the whole real process.
 const NOBODY: u32 = 65_534;
@@ -56,6 +60,7 @@ pub fn spawn(
     let mut child = (command.current_dir(&dir).env_clear())
         .envs(env::vars_os().filter(|(name, _)| inherited.iter().any(|it| name == it)))
         .envs([("TZ", "UTC"), ("TMPDIR", ROOT), ("SSL_CERT_FILE", CERTIFICATE)])
+        .env("GLIBC_TUNABLES", MALLOC_TUNABLES)
         .stdin(Stdio::null())
         .stdout(File::create(&report_path)?)
         // The servers log without a thread only to a regular file.
@@ -87,11 +92,7 @@ pub fn spawn(
 /// Returns the fixed text of a server's warning or error. Those show the paths of repair and recovery.
 fn warning(line: &str) -> Option<String> {
     let (_, rest) = line.split_once(" WARN ").or_else(|| line.split_once(" ERROR "))?;
-    let rest = rest.rsplit_once("}: ").map_or(rest, |(_spans, rest)| rest);
-    let words = rest
-        .split(' ')
-        .take_while(|word| !word.contains(|it: char| it == '=' || it.is_ascii_digit()));
-    Some(Vec::from_iter(words.take(14)).join(" "))
+    Some(fixed_words(rest.rsplit_once("}: ").map_or(rest, |(_spans, rest)| rest)))
 }
 
 /// Runs a seed in this process, and prints the report.

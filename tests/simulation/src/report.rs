@@ -18,3 +18,10 @@ pub struct Report {
     /// Number of context switches, and a digest of their order and times.
     pub schedule: (u64, u64),
 }
+
+/// Returns the start of a log line or problem, without its fields, numbers and node names.
+pub fn fixed_words(text: &str) -> String {
+    let words = text.split(' ').take_while(|word| !word.contains('='));
+    let words = words.filter(|word| !word.contains(|it: char| it.is_ascii_digit()));
+    Vec::from_iter(words.take(12)).join(" ")
+}

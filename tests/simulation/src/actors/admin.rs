@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{Action, Actor, PASSWORD, Turn, action, chores, not_applicable};
 use crate::{
-    checker::{Account, Circumstance, Fact, Place, Rule, Sending},
+    checker::{Account, Circumstance, Fact, Moment, Place, Rule},
     mail::{self, SUBJECT},
     world::{ROOT, config::BACKUP_KEY, internet::CORRESPONDENT, program::call},
 };
@@ -25,7 +25,7 @@ pub static ADMIN_ACTIONS: &[Action] = &[
     action("message search", 2, Actor::User, search).on_kept_mail(),
     action("account add", 3, Actor::User, add_account),
     action("account disable or enable", 1, Actor::User, disable_or_enable),
-    action("account remove", 1, Actor::User, remove_account),
+    action("account remove", 2, Actor::User, remove_account),
     action("share add or remove", 2, Actor::User, share_or_unshare),
     action("account forward set or off", 2, Actor::User, set_or_end_forwarding),
     action("restore account", 2, Actor::User, restore_account).on_kept_mail(),
@@ -79,14 +79,13 @@ fn disable_or_enable(turn: &mut Turn) -> io::Result<String> {
 
 /// Removes an account other than the first two.
 fn remove_account(turn: &mut Turn) -> io::Result<String> {
-    let (account, mut ledger) = (turn.account, turn.world.ledger());
+    let (account, ledger) = (turn.account, turn.world.ledger());
     let hold = ledger.accounts[account].has_legal_hold.certain_now(&ledger.history);
-    if account < 2 || hold != Some(false) {
+    // The queue would keep scheduled mail for days, and `status` would report it.
+    let has_scheduled_mail =
+        ledger.messages.iter().any(|it| it.owner == account && it.is_scheduled);
+    if account < 2 || hold != Some(false) || has_scheduled_mail {
         return Err(not_applicable());
-    }
-    // Its scheduled mail may or may not be sent.
-    for id in ledger.messages_of(account) {
-        ledger.messages[id.0].sending.request(Sending::Cancelled);
     }
     drop(ledger);
     let command = format!("account remove {} --yes", turn.address());
@@ -149,9 +148,8 @@ fn restore_account(turn: &mut Turn) -> io::Result<String> {
     }
     drop(ledger);
     let at = Timestamp::from_secs(Timestamp::now().as_secs() - turn.chance.range(1, 120) as i64);
-    let time =
-        if turn.chance.percent(50) { format!(" --at {}", at.rfc3339()) } else { String::new() };
-    turn.long_command(&format!("restore account {} --key {BACKUP_KEY}{time}", turn.address()))?;
+    let time = format!("--at {}", at.rfc3339());
+    turn.long_command(&format!("restore account {} --key {BACKUP_KEY} {time}", turn.address()))?;
     Ok(time)
 }
 
@@ -192,7 +190,15 @@ pub fn search(turn: &mut Turn) -> io::Result<String> {
     let query = format!("--account {address} --subject {SUBJECT}");
     let found = if turn.chance.percent(30) {
         let dir = format!("{ROOT}/export.{}", turn.chance.any());
-        turn.command(&format!("message export {query} --out mbox:{dir}"))?;
+        // Omitted messages are judged below.
+        let exported = turn.command(&format!("message export {query} --out mbox:{dir}"));
+        exported.or_else(|error| {
+            if Path::new(&dir).exists() && turn.moment == Moment::Healed {
+                Ok(String::new())
+            } else {
+                Err(error)
+            }
+        })?;
         read_tree(dir.as_ref())?
     } else {
         turn.command(&format!("message search {query} --json"))?
@@ -211,9 +217,9 @@ pub fn search(turn: &mut Turn) -> io::Result<String> {
             ledger.violate(Rule::MailIsUnchanged, format!("a search finds {id}, which is removed"));
         }
         if is_due && !found.contains(&id) {
-            let rule = match possible[0].0 {
-                Place::Kept(_) => Rule::SearchesAreComplete,
-                _ => ledger.messages[id.0].rule_of_presence(),
+            let rule = match possible.iter().any(|it| matches!(it.0, Place::Kept(_))) {
+                true => Rule::SearchesAreComplete,
+                false => ledger.messages[id.0].rule_of_presence(),
             };
             let (node, place) = (turn.node.name(), possible[0].0);
             ledger.violate(

@@ -40,7 +40,7 @@ pub static FAULTS: &[Action] = &[
     action("VM snapshot", 1, Actor::Driver, snapshot),
     action("revert", 2, Actor::Driver, revert),
     action("lost machine", 3, Actor::Driver, destroy),
-    action("hasty recovery", 1, Actor::Driver, hasty_recovery),
+    action("hasty recovery", 2, Actor::Driver, hasty_recovery),
     action("hibernation", 1, Actor::Driver, hibernation),
 ];
 
@@ -259,7 +259,9 @@ fn revert(turn: &mut Turn) -> io::Result<String> {
     let nodes = some_of(turn, nodes);
     for &node in &nodes {
         let taken = site.snapshot_time(node).unwrap_or_default();
-        turn.note(Circumstance::Revert);
+        if !world.ledger().circumstances.insert(Circumstance::Revert) {
+            turn.note(Circumstance::RepeatedRevert);
+        }
         world.ledger().history.lose_disk(node.index, taken);
         world.ledger().history.fork_before(taken);
         site.revert(node)?;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io};
 use mailrook_simulated_os::now;
 use mailrook_tests::client::{Fetch, Imap, quoted, set_server};
 
-use super::{PASSWORD, Turn, connect_tls, not_applicable};
+use super::{Turn, connect_tls, not_applicable};
 use crate::{
     checker::{AccountId, Filing, Listing, Moment, Place, Rule},
     mail::{self, MessageId},
@@ -118,7 +118,7 @@ impl Session {
 
 fn log_in(turn: &Turn) -> io::Result<Imap> {
     let mut imap = Imap::over(connect_tls(993)?)?;
-    let reply = imap.command(&format!("LOGIN {} {}", turn.address(), quoted(PASSWORD)))?;
+    let reply = imap.command(&format!("LOGIN {} {}", turn.address(), quoted(&turn.password())))?;
     turn.logged_in(reply.is_ok().then_some(()).ok_or_else(|| io::Error::other(reply.text())))?;
     Ok(imap)
 }
@@ -298,9 +298,17 @@ pub fn expunge(turn: &mut Turn) -> io::Result<String> {
     let mut session = Session::open(turn)?;
     let (chosen, set) = session.choose(turn)?;
     let places = chosen.iter().map(|&(id, filing)| (id, Place::Kept(filing)));
+    let mark = |turn: &Turn, is_marked| {
+        let mut ledger = turn.world.ledger();
+        chosen.iter().for_each(|(id, _)| ledger.messages[id.0].may_be_marked_deleted = is_marked);
+    };
+    mark(turn, true);
     turn.place(&Vec::from_iter(places), || {
         session.imap.ok(&format!("UID STORE {set} +FLAGS.SILENT (\\Deleted)"))?;
         session.imap.ok(&format!("UID EXPUNGE {set}"))
     })
-    .inspect(|_| session.leave_open(turn))
+    .inspect(|_| {
+        mark(turn, false);
+        session.leave_open(turn);
+    })
 }

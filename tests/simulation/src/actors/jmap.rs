@@ -5,7 +5,7 @@ use std::{io, path::Path, time::Duration};
 use mailrook_tests::client::Jmap;
 use serde_json::{Value, json};
 
-use super::{PASSWORD, Turn};
+use super::Turn;
 use crate::{
     checker::{Filing, Listing, Place, Sending},
     mail::{self, MessageId},
@@ -16,7 +16,7 @@ use crate::{
 pub const SEND_AFTER: Duration = Duration::from_secs(4 * 3_600);
 
 fn log_in(turn: &Turn) -> io::Result<Jmap> {
-    turn.logged_in(Jmap::login(443, Path::new(CERTIFICATE), &turn.address(), PASSWORD))
+    turn.logged_in(Jmap::login(443, Path::new(CERTIFICATE), &turn.address(), &turn.password()))
 }
 
 /// Calls a method, and returns the part of its response at `pointer`.
@@ -41,7 +41,7 @@ fn mailboxes(jmap: &mut Jmap) -> io::Result<Vec<(String, String)>> {
 
 /// Reads all mail, and has the checker judge it.
 pub fn read(turn: &mut Turn) -> io::Result<String> {
-    let before = turn.world.ledger().places(turn.account, turn.moment);
+    let mut before = turn.world.ledger().places(turn.account, turn.moment);
     let mut jmap = log_in(turn)?;
     let ids = call(&mut jmap, "Email/query", json!({}), "/ids")?;
     let properties = ["subject", "mailboxIds", "keywords"];
@@ -63,6 +63,7 @@ pub fn read(turn: &mut Turn) -> io::Result<String> {
                 .push((name.clone(), email["keywords"]["$flagged"] == true));
         }
     }
+    before.retain(|id, _| listing.contains_key(id) || !ledger.messages[id.0].may_be_marked_deleted);
     let source = format!("JMAP at {}", turn.node.name());
     ledger.check_listing((turn.account, &source), &before, &listing, turn.moment);
     Ok(format!("{} messages", listing.len()))
@@ -104,6 +105,7 @@ fn schedule(turn: &Turn, jmap: &mut Jmap) -> io::Result<String> {
     let envelope = json!({"mailFrom": from, "rcptTo": [{"email": CORRESPONDENT}]});
     let create =
         json!({"create": {"a": {"identityId": identity, "emailId": email, "envelope": envelope}}});
+    turn.world.ledger().messages[id.0].is_scheduled = true;
     let submit = || call(jmap, "EmailSubmission/set", create, "/created/a/id");
     let created =
         turn.change(|ledger| &mut ledger.messages[id.0].sending, Sending::Submitted, submit)?;

@@ -24,7 +24,7 @@ use crate::{
     world::{World, config::CERTIFICATE, program, site::Node},
 };
 
-/// Password of every account.
+/// Main password of every account.
 pub const PASSWORD: &str = "correct horse battery staple";
 
 /// Time for which a client waits for a reply.
@@ -136,6 +136,11 @@ impl Turn {
     /// Address of the account.
     pub fn address(&self) -> String {
         self.world.ledger().accounts[self.account].address.clone()
+    }
+
+    /// Password of the account's clients.
+    pub fn password(&self) -> String {
+        self.world.ledger().accounts[self.account].password.clone()
     }
 
     /// Runs a command on the node, and returns its output.

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::{PASSWORD, Turn, hibernate};
 use crate::{
     checker::Circumstance,
+    report::fixed_words,
     world::{
         config::BACKUP_KEY,
         program::{self, run_for},
@@ -66,7 +67,12 @@ pub fn heal(turn: &mut Turn) -> io::Result<()> {
             // Some problems are reported for a while, and some repairs begin only after a delay.
             if operator.round >= 3 {
                 hibernate(world, Duration::from_secs(60) * operator.round as u32);
-                sleep(Duration::from_secs(4));
+                // The pause causes elections, after which background jobs retry.
+                let is_late = operator.round > ROUND_OF_LAST_RESORT;
+                sleep(Duration::from_secs(if is_late { 30 } else { 4 }));
+                for line in complaints.iter().flat_map(|(_, text)| text.lines()) {
+                    world.reach(&format!("operator waits: {}", fixed_words(line)));
+                }
             }
         }
     }
@@ -74,6 +80,7 @@ pub fn heal(turn: &mut Turn) -> io::Result<()> {
 
 /// Gives an account a password again. A merge does not bring back new ones.
 pub fn reset_password(turn: &Turn) -> io::Result<()> {
+    turn.world.ledger().accounts[turn.account].password = PASSWORD.to_owned();
     let request = json!({"address": turn.address(), "name": "main", "password": PASSWORD});
     let reset = program::call(&turn.node, "password-set", &request).checked();
     let request =
@@ -140,7 +147,18 @@ impl Operator<'_> {
             self.failed.clear();
         }
         self.wipe_refused_nodes(complaints)
+            || self.restart_crashed_nodes(complaints)
             || later.iter().chain(earlier).any(|(node, text)| self.follow(*node, text, 2))
+    }
+
+    /// Restarts the nodes whose crashes `status` reports until a clean restart.
+    fn restart_crashed_nodes(&mut self, complaints: &[(Node, String)]) -> bool {
+        let has_crashed = |node: &Node| {
+            let problem = format!("The node {} has crashed", node.name());
+            complaints.iter().any(|(_, text)| text.contains(&problem))
+        };
+        let node = self.turn.world.site.running().into_iter().find(has_crashed);
+        node.is_some_and(|node| self.is_healing && self.run(node, "stop").is_success())
     }
 
     /// Stops and empties the nodes that run although they were declared lost, as `status` advises.

@@ -4,7 +4,7 @@ use std::io;
 
 use mailrook_tests::client::Pop3;
 
-use super::{PASSWORD, Turn, connect_tls, not_applicable};
+use super::{Turn, connect_tls, not_applicable};
 use crate::{
     checker::Place,
     mail::{self, MessageId},
@@ -15,7 +15,7 @@ fn open(turn: &Turn) -> io::Result<(Pop3, Vec<(u32, MessageId)>)> {
     let mut pop3 = Pop3 { conn: connect_tls(995)? };
     pop3.status()?;
     pop3.command(&format!("USER {}", turn.address()))?;
-    turn.logged_in(pop3.command(&format!("PASS {PASSWORD}")))?;
+    turn.logged_in(pop3.command(&format!("PASS {}", turn.password())))?;
     let mut messages = Vec::new();
     for (number, uidl) in pop3.uidl()? {
         let header = pop3.lines(&format!("TOP {number} 0"))?.join(&b'\n');

@@ -5,7 +5,7 @@ use std::io;
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use mailrook_tests::client::{Smtp, dot_stuffed};
 
-use super::{PASSWORD, Turn, connect_tls, not_applicable};
+use super::{Turn, connect_tls, not_applicable};
 use crate::{
     checker::{Account, DOMAIN, Filing, Place, REVOCATION_DELAY, Rule, Sending},
     mail,
@@ -71,7 +71,7 @@ pub fn submit(turn: &mut Turn) -> io::Result<String> {
     let mut smtp = Smtp { conn: connect_tls(465)?, capabilities: Vec::new() };
     smtp.reply()?.expect(220)?;
     smtp.command("EHLO client.example.test")?.expect(250)?;
-    let credentials = BASE64.encode(format!("\0{address}\0{PASSWORD}"));
+    let credentials = BASE64.encode(format!("\0{address}\0{}", turn.password()));
     turn.logged_in(smtp.command(&format!("AUTH PLAIN {credentials}"))?.expect(235))?;
     smtp.command(&format!("MAIL FROM:<{address}>"))?.expect(250)?;
     smtp.command(&format!("RCPT TO:<{CORRESPONDENT}>"))?.expect(250)?;

@@ -16,7 +16,7 @@ use mailrook_simulated_os::{log, now};
 pub use observations::{Listing, Moment, REVOCATION_DELAY};
 pub use rules::{Circumstance, Exception, Rule, Violation};
 
-use crate::{mail::MessageId, plan::SitePlan};
+use crate::{actors::PASSWORD, mail::MessageId, plan::SitePlan};
 
 /// The site's domain.
 pub const DOMAIN: &str = "example.org";
@@ -63,6 +63,8 @@ pub enum Sending {
 /// Knowledge of an account.
 pub struct Account {
     pub address: String,
+    /// Password that its clients use.
+    pub password: String,
     pub exists: Fact<bool>,
     pub is_disabled: Fact<bool>,
     pub has_legal_hold: Fact<bool>,
@@ -83,6 +85,10 @@ pub struct Message {
     pub sending: Fact<Sending>,
     /// ID of its JMAP submission, if that is scheduled.
     pub submission: Option<String>,
+    /// True once a client has tried to schedule it.
+    pub is_scheduled: bool,
+    /// True once it may have `\Deleted`, which hides it from JMAP (RFC 8621 §4.1.1).
+    pub may_be_marked_deleted: bool,
     /// True if it came by SMTP.
     pub is_delivered: bool,
     /// Number of times that forwarding had been turned on, if it was off when the message came.
@@ -157,6 +163,7 @@ impl Ledger {
     pub fn new_account(&mut self) -> AccountId {
         self.accounts.push(Account {
             address: format!("user{}@{DOMAIN}", self.accounts.len()),
+            password: PASSWORD.to_owned(),
             exists: Fact::new(false),
             is_disabled: Fact::new(false),
             has_legal_hold: Fact::new(false),
@@ -197,6 +204,8 @@ impl Ledger {
             place: Fact::new(Place::Nowhere),
             sending: Fact::new(Sending::NotSubmitted),
             submission: None,
+            is_scheduled: false,
+            may_be_marked_deleted: false,
             is_delivered: false,
             unforwarded_at: None,
             is_undeleted: false,
@@ -224,9 +233,10 @@ impl Ledger {
 
     /// Notes that the site has healed, and that all its mail has been checked.
     pub fn end_audit(&mut self) {
-        use Circumstance::{FailingDisk, Recovery, RepeatedRecovery, Revert};
-        let has_ended =
-            |it: &Circumstance| matches!(it, FailingDisk | Recovery | RepeatedRecovery | Revert);
+        use Circumstance::{FailingDisk, Recovery, RepeatedRecovery, RepeatedRevert, Revert};
+        let has_ended = |it: &Circumstance| {
+            matches!(it, FailingDisk | Recovery | RepeatedRecovery | Revert | RepeatedRevert)
+        };
         self.past_circumstances.extend(self.circumstances.extract_if(.., has_ended));
         self.history.end_audit();
     }

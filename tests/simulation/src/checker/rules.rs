@@ -96,6 +96,8 @@ pub enum Circumstance {
     /// The operator has run it with `--lost`, `--keep` or `--key` twice, without healing in between.
     RepeatedRecovery,
     Revert,
+    /// Two nodes have been reverted, or one twice, without healing in between.
+    RepeatedRevert,
     LostMachine,
     Damage,
     FullDisk,

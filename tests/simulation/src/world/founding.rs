@@ -47,6 +47,13 @@ impl World {
             add_account(&mut Turn::new(self, Chance::of(0, 0), first, 0))?;
         }
         let addresses = self.ledger().addresses();
+        // Checking main passwords would take a fifth of the CPU time. Later accounts use theirs.
+        for (account, address) in addresses.iter().enumerate() {
+            let request = json!({"address": address, "name": "client"});
+            let reply = call(&first, "app-password-add", &request).json()?;
+            let password = reply["app_password"].as_str();
+            self.ledger().accounts[account].password = password.expect("it is new").to_owned();
+        }
         if plan.has_catch_all {
             run(&first, &format!("domain catch-all {DOMAIN} {}", addresses[0])).checked()?;
         }
