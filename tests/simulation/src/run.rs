@@ -77,7 +77,10 @@ fn restart_servers(world: &World) {
         drop(world.hibernation.lock());
         for (node, exit) in world.site.ended_servers() {
             let mut ledger = world.ledger();
-            if exit == Exit::Aborted && !ledger.circumstances.contains(&Circumstance::FailingDisk) {
+            // A server aborts if its log fails, or if a pause makes its shutdown time out.
+            let may_abort = ledger.circumstances.contains(&Circumstance::FailingDisk)
+                || os::now() < ledger.resumed_at + 2 * RESTART_DELAY;
+            if exit == Exit::Aborted && !may_abort {
                 ledger.violate(Rule::InvariantsHold, format!("{} has aborted", node.name()));
             }
             world.site.start(node);

@@ -26,13 +26,13 @@ fn guarantees_hold_under_all_faults() {
 
 #[test]
 fn seed_repeats_exactly() {
-    let (_, first) = simulate("66 --shrink 0", None);
+    let (_, first) = simulate("5 --shrink 0", None);
     assert!(first.contains("recover --yes") && first.contains("with the digest"), "{first}");
-    assert_eq!(simulate("66 --shrink 0", None).1, first);
+    assert_eq!(simulate("5 --shrink 0", None).1, first);
 }
 
 #[test]
 fn acknowledgement_before_the_fsync_is_caught() {
-    let (passed, output) = simulate("155 --shrink 0", Some("ack-before-fsync"));
-    assert!(!passed && output.contains("seed 155: FAILED"), "{output}");
+    let (passed, output) = simulate("98 --shrink 0", Some("ack-before-fsync"));
+    assert!(!passed && output.contains("seed 98: FAILED"), "{output}");
 }

@@ -5,20 +5,25 @@ use std::{
     fs,
     io::{self, ErrorKind},
     path::Path,
+    time::Duration,
 };
 
+use mailrook_simulated_os::now;
 use mailrook_types::Timestamp;
 use serde_json::json;
 
-use super::{Action, Actor, PASSWORD, Turn, action, chores, not_applicable};
+use super::{Action, Actor, PASSWORD, Turn, action, chores, not_applicable, smtp};
 use crate::{
-    checker::{Account, Circumstance, Fact, Moment, Place, Rule},
+    checker::{Account, Circumstance, Fact, Moment, Place, Rule, Sending},
     mail::{self, SUBJECT},
     world::{ROOT, config::BACKUP_KEY, internet::CORRESPONDENT, program::call},
 };
 
 /// Maximum number of accounts. Each costs a password hash per node.
 const ACCOUNTS_MAX: usize = 6;
+
+/// Time within which a healthy site has moved a small account.
+const MOVE_TIME: Duration = Duration::from_millis(1_200);
 
 /// Operations of administrators.
 pub static ADMIN_ACTIONS: &[Action] = &[
@@ -79,13 +84,14 @@ fn disable_or_enable(turn: &mut Turn) -> io::Result<String> {
 
 /// Removes an account other than the first two.
 fn remove_account(turn: &mut Turn) -> io::Result<String> {
-    let (account, ledger) = (turn.account, turn.world.ledger());
+    let (account, mut ledger) = (turn.account, turn.world.ledger());
     let hold = ledger.accounts[account].has_legal_hold.certain_now(&ledger.history);
-    // The queue would keep scheduled mail for days, and `status` would report it.
-    let has_scheduled_mail =
-        ledger.messages.iter().any(|it| it.owner == account && it.is_scheduled);
-    if account < 2 || hold != Some(false) || has_scheduled_mail {
+    if account < 2 || hold != Some(false) {
         return Err(not_applicable());
+    }
+    // Its queued mail may or may not be sent.
+    for id in ledger.messages_of(account) {
+        ledger.messages[id.0].sending.request(Sending::Cancelled);
     }
     drop(ledger);
     let command = format!("account remove {} --yes", turn.address());
@@ -163,6 +169,11 @@ fn move_account(turn: &mut Turn) -> io::Result<String> {
     // A slow move meets more mail, and more faults.
     let (address, rate) = (turn.address(), ["none", "20KB"][turn.chance.index(2)]);
     turn.command(&format!("cluster move {address} --to shard:{shard} --rate {rate} --no-wait"))?;
+    // The last steps of a fast move take milliseconds, and only a stream of mail meets them.
+    let streams_mail = rate == "none" && turn.chance.percent(25);
+    while streams_mail && now() < turn.began + MOVE_TIME {
+        smtp::deliver(turn)?;
+    }
     Ok(format!("to shard {shard}"))
 }
 

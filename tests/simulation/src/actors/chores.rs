@@ -52,10 +52,12 @@ pub fn run(turn: &mut Turn) -> io::Result<String> {
     for (operation, body) in &chore.calls {
         let body = body.replace("{account}", &turn.address()).replace("{node}", &turn.node.name());
         let body = with_reply(serde_json::from_str(&body.replace("{n}", &number))?, &reply);
-        if matches!(operation.as_str(), "mailbox-move" | "rebalance") {
-            turn.note(Circumstance::AccountMove);
+        match operation.as_str() {
+            "mailbox-move" | "rebalance" => turn.note(Circumstance::AccountMove),
+            "cluster-rotate-ca" => turn.note(Circumstance::CaRotation),
+            "mailbox-share" => turn.world.ledger().accounts[turn.account].was_shared = true,
+            _ => {}
         }
-        turn.world.ledger().accounts[turn.account].was_shared |= operation == "mailbox-share";
         let result = call(&turn.node, operation, &body).json();
         reply = result.map_err(|error| io::Error::other(format!("{operation}: {error}")))?;
         turn.world.reach(&format!("chore: {operation}"));

@@ -129,8 +129,11 @@ fn restart(turn: &mut Turn) -> io::Result<String> {
 }
 
 fn pause(turn: &mut Turn) -> io::Result<String> {
-    let node = turn.node;
-    for_a_while(turn, node.name(), move |is_on| node.machine.set_paused(is_on))
+    let (world, node) = (turn.world, turn.node);
+    for_a_while(turn, node.name(), move |is_on| {
+        node.machine.set_paused(is_on);
+        world.ledger().resumed_at = now();
+    })
 }
 
 fn partition(turn: &mut Turn) -> io::Result<String> {
@@ -205,10 +208,11 @@ fn deferring_mx(turn: &mut Turn) -> io::Result<String> {
 fn clock_jump(turn: &mut Turn) -> io::Result<String> {
     let seconds =
         [3, 600, 86_400, 100 * 86_400][turn.chance.index(4)] * [1, -1][turn.chance.index(2)];
-    // All clocks may jump together, but not so far that kept mail or the queue expires.
+    // All clocks may jump together, but not so far that kept mail expires.
     let nodes =
         if seconds > 86_400 { vec![turn.node] } else { some_of(turn, turn.world.site.existing()) };
     turn.note(Circumstance::ClockJump);
+    turn.world.ledger().may_misdate_queue |= seconds >= 86_400;
     for_a_while(turn, format!("{seconds} s on {}", names(&nodes)), move |is_on| {
         for node in &nodes {
             node.machine.set_clock_error(seconds * 1_000 * i64::from(is_on));
@@ -229,6 +233,7 @@ fn spare_a_directory(world: &World, victims: &[Node]) -> io::Result<()> {
 /// Flips a bit in the tables of one group, during a power failure.
 fn damage(turn: &mut Turn) -> io::Result<String> {
     let (world, node) = (turn.world, turn.node);
+    world.site.running().contains(&node).then_some(()).ok_or_else(not_applicable)?;
     spare_a_directory(world, &[node])?;
     let group = turn.chance.range(0, world.plan.shards + 1);
     let dir = Path::new(&node.root()).join(format!("data/store/groups/{group}"));
@@ -261,6 +266,9 @@ fn revert(turn: &mut Turn) -> io::Result<String> {
         let taken = site.snapshot_time(node).unwrap_or_default();
         if !world.ledger().circumstances.insert(Circumstance::Revert) {
             turn.note(Circumstance::RepeatedRevert);
+        }
+        if taken < site.last_addition() {
+            turn.note(Circumstance::RevertedJoin);
         }
         world.ledger().history.lose_disk(node.index, taken);
         world.ledger().history.fork_before(taken);
@@ -324,4 +332,5 @@ pub fn hibernate(world: &World, time: Duration) {
     nodes.iter().for_each(|node| node.machine.set_paused(true));
     sleep(time);
     nodes.iter().for_each(|node| node.machine.set_paused(false));
+    world.ledger().resumed_at = now();
 }

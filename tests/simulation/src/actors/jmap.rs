@@ -105,7 +105,6 @@ fn schedule(turn: &Turn, jmap: &mut Jmap) -> io::Result<String> {
     let envelope = json!({"mailFrom": from, "rcptTo": [{"email": CORRESPONDENT}]});
     let create =
         json!({"create": {"a": {"identityId": identity, "emailId": email, "envelope": envelope}}});
-    turn.world.ledger().messages[id.0].is_scheduled = true;
     let submit = || call(jmap, "EmailSubmission/set", create, "/created/a/id");
     let created =
         turn.change(|ledger| &mut ledger.messages[id.0].sending, Sending::Submitted, submit)?;

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeSet,
-    io,
+    fs, io,
     thread::{self, sleep},
     time::Duration,
 };
@@ -130,9 +130,11 @@ impl Operator<'_> {
             Ok(status) => {
                 let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
                 let problems = status["problems"].as_array().into_iter().flatten();
-                let lines = Vec::from_iter(
+                let mut lines = Vec::from_iter(
                     problems.map(|it| format!("{} {}", text(&it["found"]), text(&it["advice"]))),
                 );
+                // That mail stays queued until it expires, in case its account comes back.
+                lines.retain(|it| !it.contains("the account that scheduled the message"));
                 (status["ready"] != true || !lines.is_empty()).then(|| (node, lines.join("\n")))
             }
             Err(error) => Some((node, format!("{error}\n{}", site.last_words(node)))),
@@ -146,7 +148,7 @@ impl Operator<'_> {
         if self.round.is_multiple_of(4) {
             self.failed.clear();
         }
-        self.wipe_refused_nodes(complaints)
+        self.wipe_refused_node(complaints)
             || self.restart_crashed_nodes(complaints)
             || later.iter().chain(earlier).any(|(node, text)| self.follow(*node, text, 2))
     }
@@ -161,23 +163,29 @@ impl Operator<'_> {
         node.is_some_and(|node| self.is_healing && self.run(node, "stop").is_success())
     }
 
-    /// Stops and empties the nodes that run although they were declared lost, as `status` advises.
-    fn wipe_refused_nodes(&self, complaints: &[(Node, String)]) -> bool {
+    /// Stops and empties a node that the others refuse for good, as `status` advises.
+    fn wipe_refused_node(&self, complaints: &[(Node, String)]) -> bool {
         let world = self.turn.world;
-        let mut refused = world.site.existing();
-        refused.retain(|node| {
-            let problem = format!("{} was declared lost, but is running", node.name());
-            complaints.iter().any(|(_, text)| text.contains(&problem))
-        });
-        for node in &refused {
+        let is_refused = |node: &Node| {
+            let problems = ["declared lost, but is running", "recovered separately"];
+            let problems = problems.map(|it| format!("{} was {it}", node.name()));
+            complaints.iter().any(|(_, text)| problems.iter().any(|it| text.contains(it)))
+        };
+        let refused = world.site.existing().into_iter().find(is_refused);
+        if let Some(node) = refused {
             world.tell(&format!("operator wipes {}", node.name()));
-            world.destroy(*node);
+            world.destroy(node);
         }
-        !refused.is_empty()
+        refused.is_some()
     }
 
     /// Follows the advice in `text`, and in the output of its commands down to `depth`.
     fn follow(&mut self, node: Node, text: &str, depth: usize) -> bool {
+        let plan = format!("{}/data/recovery/plan", node.root());
+        if text.contains(&format!("delete {plan}")) && fs::remove_file(plan).is_ok() {
+            self.turn.world.tell(&format!("operator at {}: deletes the plan", node.name()));
+            return true;
+        }
         for advised in advised_commands(text) {
             let Some(command) = self.judge(node, &advised) else {
                 continue;

@@ -55,6 +55,7 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
     }
     let receipt =
         world.ledger().history.audit_receipt(BTreeSet::from_iter(nodes.iter().map(|it| it.index)));
+    check_replicas(&mut world.ledger())?;
     check_doubtful_accounts(turn, nodes[0], &receipt);
     let accounts = world.ledger().existing_accounts();
     for account in accounts {
@@ -64,7 +65,6 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
             return Err(error);
         }
     }
-    check_replicas(&mut world.ledger());
     world.ledger().end_audit();
     Ok(String::new())
 }
@@ -89,7 +89,11 @@ pub fn finish(turn: &mut Turn) -> io::Result<()> {
     }
     let mut ledger = world.ledger();
     let unsent = ledger.unsent_mail();
-    ledger.violate(Rule::SubmittedMailIsSent, format!("{unsent:?} have not arrived"));
+    if ledger.may_misdate_queue {
+        ledger.exceptions.insert(Exception::QueueMisdated);
+    } else {
+        ledger.violate(Rule::SubmittedMailIsSent, format!("{unsent:?} have not arrived"));
+    }
     Ok(())
 }
 
@@ -250,7 +254,7 @@ fn check_doubtful_accounts(turn: &mut Turn, node: Node, receipt: &Receipt) {
 }
 
 /// Compares the replicas that have applied the same entries, and runs the shards' own check.
-fn check_replicas(ledger: &mut Ledger) {
+fn check_replicas(ledger: &mut Ledger) -> io::Result<()> {
     let mut first = BTreeMap::new();
     for (folder, applied, tables) in tables::open_tables() {
         let group =
@@ -259,15 +263,17 @@ fn check_replicas(ledger: &mut Ledger) {
             continue;
         };
         let other = first.entry((group.to_owned(), applied)).or_insert_with(|| tables.clone());
-        let problems = if !other.pairs().eq(tables.pairs()) {
-            Ok(vec!["it differs from another replica".to_owned()])
-        } else if group == "0" {
-            continue;
-        } else {
-            mailrook_mailbox::check_invariants(&tables)
-        };
-        if !problems.as_ref().is_ok_and(Vec::is_empty) {
-            ledger.violate(Rule::InvariantsHold, format!("{}: {problems:?}", folder.display()));
+        if !other.pairs().eq(tables.pairs()) {
+            let description = format!("{} differs from another replica", folder.display());
+            ledger.violate(Rule::ReplicasAreEqual, description.clone());
+            return Err(io::Error::other(description));
+        }
+        if group != "0" {
+            let problems = mailrook_mailbox::check_invariants(&tables);
+            if !problems.as_ref().is_ok_and(Vec::is_empty) {
+                ledger.violate(Rule::InvariantsHold, format!("{}: {problems:?}", folder.display()));
+            }
         }
     }
+    Ok(())
 }

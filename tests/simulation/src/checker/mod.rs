@@ -85,8 +85,6 @@ pub struct Message {
     pub sending: Fact<Sending>,
     /// ID of its JMAP submission, if that is scheduled.
     pub submission: Option<String>,
-    /// True once a client has tried to schedule it.
-    pub is_scheduled: bool,
     /// True once it may have `\Deleted`, which hides it from JMAP (RFC 8621 §4.1.1).
     pub may_be_marked_deleted: bool,
     /// True if it came by SMTP.
@@ -126,6 +124,10 @@ pub struct Ledger {
     highest_uids: BTreeMap<(AccountId, String), Vec<(u32, Duration)>>,
     /// True once [`Exception::KeptMailErased`] applies.
     pub may_end_kept_mail: bool,
+    /// True once [`Exception::QueueMisdated`] applies.
+    pub may_misdate_queue: bool,
+    /// Time at which a pause of a machine last ended.
+    pub resumed_at: Duration,
     pub circumstances: BTreeSet<Circumstance>,
     /// Circumstances that an audit has ended.
     past_circumstances: BTreeSet<Circumstance>,
@@ -149,6 +151,8 @@ impl Ledger {
             names: BTreeMap::new(),
             highest_uids: BTreeMap::new(),
             may_end_kept_mail: false,
+            may_misdate_queue: false,
+            resumed_at: Duration::ZERO,
             circumstances: [shape]
                 .into_iter()
                 .chain(plan.has_backup.then_some(Circumstance::Backup))
@@ -204,7 +208,6 @@ impl Ledger {
             place: Fact::new(Place::Nowhere),
             sending: Fact::new(Sending::NotSubmitted),
             submission: None,
-            is_scheduled: false,
             may_be_marked_deleted: false,
             is_delivered: false,
             unforwarded_at: None,
@@ -233,9 +236,14 @@ impl Ledger {
 
     /// Notes that the site has healed, and that all its mail has been checked.
     pub fn end_audit(&mut self) {
-        use Circumstance::{FailingDisk, Recovery, RepeatedRecovery, RepeatedRevert, Revert};
+        use Circumstance::{
+            FailingDisk, Recovery, RepeatedRecovery, RepeatedRevert, Revert, RevertedJoin,
+        };
         let has_ended = |it: &Circumstance| {
-            matches!(it, FailingDisk | Recovery | RepeatedRecovery | Revert | RepeatedRevert)
+            matches!(
+                it,
+                FailingDisk | Recovery | RepeatedRecovery | Revert | RepeatedRevert | RevertedJoin
+            )
         };
         self.past_circumstances.extend(self.circumstances.extract_if(.., has_ended));
         self.history.end_audit();

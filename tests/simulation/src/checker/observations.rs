@@ -202,15 +202,18 @@ impl Ledger {
 
     /// Notes that the remote MX host has accepted a message.
     pub fn note_arrival_at_mx(&mut self, id: MessageId) {
+        // The catch-all may get the mail of an account that is gone.
+        let owner =
+            Some(self.messages[id.0].owner).filter(|it| self.existing_accounts().contains(it));
         let message = &mut self.messages[id.0];
         message.arrivals_at_mx += 1;
         if message.arrivals_at_mx > 1 {
             self.exceptions.insert(Exception::SentTwice);
         }
-        let forwarding = &self.accounts[message.owner].is_forwarding;
-        if message.is_delivered && forwarding.requested().any(|it| it) {
-            let is_off =
-                message.unforwarded_at == Some(forwarding.requested().filter(|it| *it).count());
+        let count =
+            |id: AccountId| self.accounts[id].is_forwarding.requested().filter(|it| *it).count();
+        if message.is_delivered && count(message.owner) + count(owner.unwrap_or(0)) > 0 {
+            let is_off = owner.is_some() && message.unforwarded_at == owner.map(count);
             if is_off && !self.history.has_forked() {
                 self.violate(Rule::RevocationsLast, format!("{id} is still forwarded"));
             }

@@ -40,8 +40,9 @@ pub enum Rule {
     HealthySiteServes,
     /// If one node of a healthy cluster fails, clients of the others see no error.
     FailoverIsUnnoticed,
-    /// No process panics. No replica violates an invariant of its state machine, or differs from
-    /// another at the same position.
+    /// Replicas that have applied the same entries are equal.
+    ReplicasAreEqual,
+    /// No process panics, and no replica violates an invariant of its state machine.
     InvariantsHold,
 }
 
@@ -79,6 +80,8 @@ pub enum Exception {
     KeptMailErased,
     /// Restored and merged mail of a shared account may be in a private subfolder of `Recovered`.
     FiledPrivately,
+    /// After a clock was a day or more ahead, queued mail may bounce, or wait for that date.
+    QueueMisdated,
     /// The next hop may get a message twice.
     SentTwice,
 }
@@ -98,12 +101,15 @@ pub enum Circumstance {
     Revert,
     /// Two nodes have been reverted, or one twice, without healing in between.
     RepeatedRevert,
+    /// A node has been reverted to a time before another joined.
+    RevertedJoin,
     LostMachine,
     Damage,
     FullDisk,
     FailingDisk,
     ClockJump,
     AccountMove,
+    CaRotation,
     LegalHold,
     NewAccount,
     Undelete,
