@@ -60,10 +60,11 @@ fn report_panics(world: &'static World) {
             // The fault is in the simulation itself.
             std::process::abort();
         }
-        // raft-engine reports a failed fsync by a panic.
+        // raft-engine reports a failed fsync by a panic. If that repeats in a destructor, `core` adds one.
+        let files = ["raft-engine", "core/src/panicking.rs"];
         let mut ledger = world.ledger();
         let is_failed_sync = ledger.circumstances.contains(&Circumstance::FailingDisk)
-            && panic.location().is_some_and(|at| at.file().contains("raft-engine"));
+            && panic.location().is_some_and(|at| files.iter().any(|it| at.file().contains(it)));
         if !is_failed_sync {
             ledger.violate(Rule::InvariantsHold, panic.to_string());
         }

@@ -223,7 +223,10 @@ pub fn search(turn: &mut Turn) -> io::Result<String> {
             Place::Kept(_) => has_hold,
             Place::Nowhere => false,
         });
-        let is_removed = !may_have_hold && possible.iter().all(|it| it.0 == Place::Nowhere);
+        // A bounce may quote the subject of a message that was only sent.
+        let was_stored = ledger.messages[id.0].place.requested().any(|it| it != Place::Nowhere);
+        let is_removed =
+            was_stored && !may_have_hold && possible.iter().all(|it| it.0 == Place::Nowhere);
         if is_removed && found.contains(&id) && ledger.certain_place(id).is_some() {
             ledger.violate(Rule::MailIsUnchanged, format!("a search finds {id}, which is removed"));
         }

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// Number of times that the operator looks at `status` before giving up.
+/// Number of times that the operator looks at `status` before giving up; twice that while commands succeed.
 const ROUNDS_MAX: usize = 16;
 
 /// Round from which the operator also runs commands that give something up.
@@ -50,6 +50,7 @@ pub fn visit(turn: &mut Turn) -> io::Result<String> {
 /// Quotes the problems that remain.
 pub fn heal(turn: &mut Turn) -> io::Result<()> {
     let mut operator = Operator { turn, failed: BTreeSet::new(), round: 0, is_healing: true };
+    let mut has_acted = false;
     loop {
         sleep(Duration::from_secs(4));
         let complaints = operator.complaints();
@@ -58,11 +59,12 @@ pub fn heal(turn: &mut Turn) -> io::Result<()> {
             return Ok(());
         }
         operator.round += 1;
-        if operator.round == ROUNDS_MAX {
+        if operator.round >= ROUNDS_MAX * (1 + usize::from(has_acted)) {
             let lines = complaints.iter().map(|(node, text)| format!("{}: {text}", node.name()));
             return Err(io::Error::other(Vec::from_iter(lines).join("\n")));
         }
-        if !operator.act(&complaints) {
+        has_acted = operator.act(&complaints);
+        if !has_acted {
             operator.replace_machine(&complaints);
             // Some problems are reported for a while, and some repairs begin only after a delay.
             if operator.round >= 3 {
