@@ -238,7 +238,13 @@ impl Operator<'_> {
                 return Some(command);
             }
             ["node", "replace", name, ..] => {
-                return is_destroyed(name).then(|| format!("{advised} --yes"));
+                // A reverted node that nothing has readmitted is as good as lost.
+                let is_given_up = world.site.running_node(name).is_some_and(|it| {
+                    is_last_resort
+                        && world.plan.nodes > 2
+                        && world.ledger().history.has_lost_data(it.index)
+                });
+                return (is_destroyed(name) || is_given_up).then(|| format!("{advised} --yes"));
             }
             ["queue", "release", "--reason", _] => {
                 return self.is_healing.then(|| format!("{advised} --yes"));
@@ -280,6 +286,11 @@ impl Operator<'_> {
             second.is_some_and(|it| it.join().expect("a panic ends the real process"));
         world.tell(&format!("operator at {}: {command}: {:?}", node.name(), output.exit));
         if output.is_success() || has_second_worked {
+            let replaced =
+                command.strip_prefix("node replace ").and_then(|it| it.split(' ').next());
+            if let Some(node) = replaced.and_then(|name| world.site.running_node(name)) {
+                world.destroy(node);
+            }
             let mut ledger = world.ledger();
             ledger.history.choices += usize::from(is_recovery && command != "recover --yes");
             if ledger.history.choices > 1 {

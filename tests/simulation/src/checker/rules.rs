@@ -109,7 +109,6 @@ pub enum Circumstance {
     FailingDisk,
     ClockJump,
     AccountMove,
-    CaRotation,
     LegalHold,
     NewAccount,
     Undelete,

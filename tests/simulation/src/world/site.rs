@@ -124,6 +124,11 @@ impl Site {
         self.nodes(&[Power::On, Power::Off])
     }
 
+    /// Returns the node with this name, if it is switched on.
+    pub fn running_node(&self, name: &str) -> Option<Node> {
+        self.running().into_iter().find(|node| node.name() == name)
+    }
+
     /// Returns the state of the node with this name.
     pub fn power_of(&self, name: &str) -> Option<Power> {
         self.nodes.lock().iter().find(|it| it.node.name() == name).map(|it| it.power)
