@@ -109,13 +109,7 @@ mod tests {
     use mailrook_store_memory::MemoryCluster;
 
     use super::*;
-    use crate::{
-        fetch_auto_rebalance,
-        quota::{
-            KeptMailUse::{Begun, Possible},
-            note_kept_mail,
-        },
-    };
+    use crate::{fetch_auto_rebalance, quota::note_kept_mail};
 
     // Settings as 0.5.0 stores them.
     const KEPT: (&str, &str) = ("kept-mail", r#""begun""#);
@@ -140,13 +134,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn restored_kept_mail_is_no_sign_of_an_opt_out() {
+    async fn kept_mail_of_this_release_is_no_sign_of_an_opt_out() {
         let store = MemoryCluster::with_directory_at(16);
-        for (noted, is_opt_out) in [(Possible, false), (Begun, true), (Possible, true)] {
-            note_kept_mail(&store, noted).await.unwrap();
-            let opt_outs = UnsetDefaults::read(&store).await.unwrap().opt_outs;
-            assert_eq!(opt_outs.contains(&KeptMail), is_opt_out);
-        }
+        note_kept_mail(&store).await.unwrap();
+        assert_eq!(UnsetDefaults::read(&store).await.unwrap().opt_outs, []);
+        assert_eq!(store.setting(KEPT.0).await.unwrap(), None, "0.5.0 would act on it");
     }
 
     #[tokio::test]

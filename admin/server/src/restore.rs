@@ -36,7 +36,7 @@ use tokio::task::{JoinError, spawn_blocking};
 
 use super::{
     folder_restore::update_lease,
-    quota::{KeptMailUse, note_kept_mail},
+    quota::note_kept_mail,
     request_handler::{AdminError, AdminResult, PAGE, RequestHandler, meta_scope},
 };
 
@@ -516,7 +516,7 @@ impl RequestHandler {
         let parts = spawn_blocking(move || split_for_commands(&batch.uids, &octets));
         let (target, parts) = parts.await.map_err(internal)??;
         if matches!(target, MailboxRef::Kept { .. }) {
-            note_kept_mail(&*self.directory, KeptMailUse::Possible).await?;
+            note_kept_mail(&*self.directory).await?;
             mailbox = target;
         }
         let prepared = parts.into_iter().map(|part| spawn_blocking(move || prepare(part)));

@@ -17,12 +17,7 @@ use mailrook_types::{
 };
 use tracing::info;
 
-use super::{
-    CONCURRENCY, edited,
-    expiry_start::ExpiryStarts,
-    kept_use::{KeptMailUse, note_kept_mail},
-    shown,
-};
+use super::{CONCURRENCY, edited, expiry_start::ExpiryStarts, kept_use::note_kept_mail, shown};
 use crate::request_handler::{AdminError, RequestHandler};
 
 /// Maximum autoexpunge age that can be set: a hundred years.
@@ -115,7 +110,7 @@ impl RequestHandler {
         let [trash_days, junk_days, other_days, keep_deleted_days] = settings;
         let (owner, record) = self.autoexpunge_owner(&domain, &account).await?;
         if keep_deleted_days.is_some() {
-            note_kept_mail(&*self.directory, KeptMailUse::Begun).await?;
+            note_kept_mail(&*self.directory).await?;
         }
         let is_site = owner == PolicySubject::Site;
         let keep_deleted_days = match keep_deleted_days {

@@ -60,7 +60,7 @@ impl Visit<'_> {
         if state.messages == 0 || state.retention.has_legal_hold || self.policy.has_legal_hold {
             return Ok(());
         }
-        // No time is set only below level 17, to which a recovery may have taken the directory back.
+        // Below level 17, none may be set: after a legal hold, or a recovery of the directory.
         let days = self.policy.ages.keep_deleted_days.or(Some(Autoexpunge::KEEP_DELETED_DAYS));
         let keep_deleted = age(days).unwrap_or_default();
         let cutoff = match &page.clock {

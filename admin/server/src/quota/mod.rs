@@ -25,7 +25,7 @@ use mailrook_types::Timestamp;
 
 pub(crate) use kept_summary::hide_legal_holds;
 pub use kept_summary::{KeptSummary, held_mail_problem};
-pub(crate) use kept_use::{KeptMailUse, has_used_kept_mail, note_kept_mail};
+pub(crate) use kept_use::{has_used_kept_mail, note_kept_mail};
 pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub(crate) use usage::{PAGE_ACCOUNTS, ShardTask, run_on_shards};
 

@@ -131,7 +131,7 @@ fn check_quotes(
             false => (text, text.to_owned()),
         };
         source = source.strip_prefix(written.as_str()).ok_or(UNCLOSED)?.trim_prefix(separator);
-        if !is_open && (is_quoted || !text.trim_start_matches(' ').starts_with('"')) {
+        if !is_open && (is_quoted || !text.trim_start().starts_with('"')) {
             cells.push(Cell { text: text.to_owned(), is_quoted });
             continue;
         }
@@ -140,7 +140,7 @@ fn check_quotes(
         padded.push_str(&written);
         is_open ^= has_unpaired_quote(&written);
         if !is_open {
-            let text = padded.trim_matches(' ')[1..].strip_suffix('"');
+            let text = padded.trim()[1..].strip_suffix('"');
             let text = text.filter(|text| !text.replace("\"\"", "").contains('"'));
             cells.push(Cell { text: text.ok_or(UNCLOSED)?.replace("\"\"", "\""), is_quoted: true });
             padded.clear();
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn spaces_outside_the_quotes_are_ignored() {
         for cell in ["a ", "a\nb@a.test,pw", "a,\n\n\"b\" \n"] {
-            for (before, after) in [("", " "), (" ", ""), ("  ", "  ")] {
+            for (before, after) in [("", " "), (" ", ""), ("  ", "  "), ("\t\u{a0}", "")] {
                 let written = format!("{before}\"{}\"{after}", cell.replace('"', "\"\""));
                 let text = format!("x,{written},{written}\nnext");
                 let found = Vec::from_iter(rows(&text, ',', None));

@@ -186,6 +186,7 @@ fn plaintext(cell: &str) -> Result<Option<&str>, &'static str> {
             true => Ok(None),
             false => Err("the password may be a hash; remove it, or put {PLAIN} before it"),
         },
+        _ if cell.starts_with("!{") => Ok(Some(cell)),
         _ => Ok((!resembles_hash(cell) && !cell.is_empty()).then_some(cell)),
     }
 }

@@ -123,7 +123,7 @@ pub(super) fn is_rounded_number(cell: &str) -> bool {
 /// True if a cell has the shape of a locked `{SCHEME}` hash, or of any crypt(3) hash.
 pub(super) fn resembles_hash(cell: &str) -> bool {
     let hash = cell.trim_start_matches('!');
-    (cell.starts_with("!{") && cell.find('}') >= Some("!{MD5".len()))
+    (cell.starts_with("!{") && cell.contains('}'))
         || (hash.starts_with('$') && hash.matches('$').count() >= 3 && hash.len() > 26)
 }
 
