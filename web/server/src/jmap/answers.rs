@@ -63,6 +63,8 @@ pub(super) struct AnswerStore {
 pub(super) struct RequestIdentity {
     digest: [u8; 32],
     pub(super) has_idempotency_key: bool,
+    /// Expiry of the entries that this attempt writes.
+    expires: Timestamp,
 }
 
 /// One attempt of a request.
@@ -86,17 +88,12 @@ impl RequestIdentity {
         hasher.update(&account.0.to_be_bytes());
         hasher.update(blake3::hash(idempotency_key.unwrap_or_default()).as_bytes());
         hasher.update(body);
+        let retention = if idempotency_key.is_some() { RETENTION } else { UNANSWERED_RETENTION };
         RequestIdentity {
+            expires: Timestamp::now().saturating_add(retention),
             digest: *hasher.finalize().as_bytes(),
             has_idempotency_key: idempotency_key.is_some(),
         }
-    }
-
-    fn expires(self) -> Timestamp {
-        Timestamp::now().saturating_add(match self.has_idempotency_key {
-            true => RETENTION,
-            false => UNANSWERED_RETENTION,
-        })
     }
 }
 
@@ -196,7 +193,7 @@ impl AnswerStore {
     fn replacement(attempt: &RequestAttempt, response: Option<&[u8]>) -> Change<Swap> {
         let (identity, expected) = (attempt.identity, attempt.entry.clone());
         let entry = attempt.encode(response);
-        REQUESTS.compare_and_put(&identity.digest, expected, &entry, Some(identity.expires()))
+        REQUESTS.compare_and_put(&identity.digest, expected, &entry, Some(identity.expires))
     }
 
     /// Returns the stored responses of a method call from an earlier run of its request. `key` is
