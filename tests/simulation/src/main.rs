@@ -4,8 +4,8 @@
 //! generates the site and the events, [`actors`] carry them out, and [`checker`] judges what they see.
 //! [`campaign`] gives each seed a real process of its own.
 //!
-//! *Architecture Invariant:* the checker reads no state of a server, except to run the state
-//! machine's own check.
+//! *Architecture Invariant:* the checker reads no state of a server, except to compare replicas,
+//! and to run the state machine's own check.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command")]
 

@@ -89,7 +89,7 @@ pub fn finish(turn: &mut Turn) -> io::Result<()> {
     }
     let mut ledger = world.ledger();
     let unsent = ledger.unsent_mail();
-    if ledger.may_misdate_queue {
+    if unsent.iter().all(|id| id.0 < ledger.misdated_messages) {
         ledger.exceptions.insert(Exception::QueueMisdated);
     } else {
         ledger.violate(Rule::SubmittedMailIsSent, format!("{unsent:?} have not arrived"));

@@ -124,8 +124,10 @@ pub struct Ledger {
     highest_uids: BTreeMap<(AccountId, String), Vec<(u32, Duration)>>,
     /// True once [`Exception::KeptMailErased`] applies.
     pub may_end_kept_mail: bool,
-    /// True once [`Exception::QueueMisdated`] applies.
+    /// True from a clock's jump by a day or more until the next audit.
     pub may_misdate_queue: bool,
+    /// Number of the first messages to which [`Exception::QueueMisdated`] applies.
+    misdated_messages: usize,
     /// Time at which a pause of a machine last ended.
     pub resumed_at: Duration,
     pub circumstances: BTreeSet<Circumstance>,
@@ -152,6 +154,7 @@ impl Ledger {
             highest_uids: BTreeMap::new(),
             may_end_kept_mail: false,
             may_misdate_queue: false,
+            misdated_messages: 0,
             resumed_at: Duration::ZERO,
             circumstances: [shape]
                 .into_iter()
@@ -246,6 +249,9 @@ impl Ledger {
             )
         };
         self.past_circumstances.extend(self.circumstances.extract_if(.., has_ended));
+        if std::mem::take(&mut self.may_misdate_queue) {
+            self.misdated_messages = self.messages.len();
+        }
         self.history.end_audit();
     }
 

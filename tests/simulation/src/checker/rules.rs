@@ -65,7 +65,7 @@ impl Rule {
 pub enum Exception {
     /// A request without a positive reply may or may not take effect.
     NoReply,
-    /// A change may be undone if as many disks are lost as were sure to have it, and it is not known to
+    /// A change may be undone if as many disks are lost or damaged as were sure to have it, and it is not known to
     /// be in a backup.
     AllCopiesLost,
     /// After a fork of history, earlier changes may be missing until the site has healed.
