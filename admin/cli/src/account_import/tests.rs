@@ -308,8 +308,14 @@ fn joined_files_may_each_have_a_byte_order_mark() {
 fn locked_hash_does_not_become_a_plaintext_password() {
     let found = lines(&format!("a@a.test:!{HASH}:1:1\n"), &plaintext());
     assert_eq!(found, ["1 a@a.test password MD5-CRYPT; disabled"]);
-    let found = lines("email,pw\na@a.test,!{SSHA}MTIzNDU2Nzg5MDEyMzQ1Njc4OTBzYWx0\n", &plaintext());
-    assert!(found[0].contains("Failed: the password seems to be a hash"), "{found:?}");
+    let hash = "{SSHA}MTIzNDU2Nzg5MDEyMzQ1Njc4OTBzYWx0";
+    let locked = ["!", "!!", "*", "*LK*"].map(|lock| format!("{lock}{hash}"));
+    for password in locked.iter().map(String::as_str).chain(["!", "!!", "!*", "*LK*"]) {
+        let found = lines(&format!("email,pw\na@a.test,{password}\n"), &plaintext());
+        assert!(found[0].contains("Failed: the password seems to be a hash"), "{found:?}");
+        let found = lines(&format!("a@a.test:{password}:1:1\n"), &plaintext());
+        assert!(found[0].ends_with("disabled") && !found[0].contains("PLAIN"), "{found:?}");
+    }
 }
 
 #[test]

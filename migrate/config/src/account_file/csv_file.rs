@@ -219,7 +219,8 @@ impl Cells<'_> {
                 || values::resembles_hash(password))
         {
             return Err(
-                "the password seems to be a hash; if it is plaintext, specify --dialect csv"
+                "the password seems to be a hash or a lock; use the column `disabled` for a lock, or \
+                 specify --dialect csv if it is plaintext"
                     .to_owned(),
             );
         }

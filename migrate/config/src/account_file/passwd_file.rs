@@ -46,14 +46,9 @@ fn read_line(number: usize, line: &str, defaults: &Defaults, file: &mut AccountF
     // A line of a passwd-file with a spare colon looks like shadow, but has no date of last change.
     let shadow = shadow_expiry(line).filter(|_| !defaults.is_plaintext() || !field(2).is_empty());
     // `passwd -l` puts a `!` before the hash. A plaintext password may begin with one, too.
-    let may_be_locked = shadow.is_some()
-        || !defaults.is_plaintext()
-        || values::resembles_hash(password)
-        || matches!(password, "!" | "!!" | "!*");
-    let unlocked = match may_be_locked {
-        true => password.trim_start_matches('!'),
-        false => password,
-    };
+    let may_be_locked =
+        shadow.is_some() || !defaults.is_plaintext() || values::resembles_hash(password);
+    let unlocked = if may_be_locked { values::unlock(password) } else { password };
     let has_no_password = matches!(unlocked.trim(), "" | "*" | "x");
     if shadow.is_some() && (user == "root" || has_no_password) {
         return file.skip(number, user, "a system account, or one without a password");

@@ -120,10 +120,16 @@ pub(super) fn is_rounded_number(cell: &str) -> bool {
     })
 }
 
-/// True if a cell has the shape of a locked `{SCHEME}` hash, or of any crypt(3) hash.
+/// Removes the marks with which `passwd -l` and its kin lock a hash. MySQL's hashes begin with `*` too.
+pub(super) fn unlock(cell: &str) -> &str {
+    let rest = cell.trim_start_matches('!').trim_prefix("*LK*");
+    rest.strip_prefix('*').filter(|hash| hash.starts_with(['{', '$'])).unwrap_or(rest)
+}
+
+/// True if a cell has the shape of a lock, of a locked `{SCHEME}` hash, or of any crypt(3) hash.
 pub(super) fn resembles_hash(cell: &str) -> bool {
-    let hash = cell.trim_start_matches('!');
-    (cell.starts_with("!{") && cell.contains('}'))
+    let hash = unlock(cell);
+    (hash != cell && (matches!(hash, "" | "*") || (hash.starts_with('{') && hash.contains('}'))))
         || (hash.starts_with('$') && hash.matches('$').count() >= 3 && hash.len() > 26)
 }
 
