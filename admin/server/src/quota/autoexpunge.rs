@@ -113,7 +113,12 @@ impl RequestHandler {
             note_kept_mail(&*self.directory).await?;
         }
         let is_site = owner == PolicySubject::Site;
+        let has_built_in = Autoexpunge::built_in(&*self.directory).await? != Autoexpunge::default();
         let keep_deleted_days = match keep_deleted_days {
+            // Below level 17, an unset time can pass for an opt-out of 0.5.0.
+            Some(LimitSetting::Inherited) if is_site && !has_built_in => {
+                Some(LimitSetting::Value(Autoexpunge::KEEP_DELETED_DAYS))
+            }
             Some(LimitSetting::Unlimited) => Some(LimitSetting::Value(0)),
             setting => setting,
         };

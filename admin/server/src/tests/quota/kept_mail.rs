@@ -223,14 +223,17 @@ async fn deleted_mail_is_kept_for_14_days_unless_the_site_opts_out() {
 #[tokio::test]
 async fn kept_mail_lasts_14_days_below_level_17_if_no_time_is_set() {
     let mut site = Site::on(MemoryCluster::with_directory_at(16)).await;
-    site.set("autoexpunge-set", json!({"keep_deleted_days": 9})).await;
+    site.set("autoexpunge-set", json!({"account": ANN, "keep_deleted_days": 9})).await;
     site.run_hours(1).await;
     site.delete(ANN, "Sent", 1).await;
-    site.set("autoexpunge-set", json!({"keep_deleted_days": "default"})).await;
+    site.set("autoexpunge-set", json!({"account": ANN, "keep_deleted_days": "default"})).await;
     for (days, kept) in [(13, 1), (2, 0)] {
         site.run_hours(days * 24).await;
         assert_eq!(site.kept_counts().await, [kept, 0]);
     }
+    site.set("autoexpunge-set", json!({"keep_deleted_days": "default"})).await;
+    let listed = site.quota("autoexpunge-list", json!({})).await;
+    assert_eq!(listed["quota_reply"]["autoexpunge"][0]["keep_deleted_days"], 14);
 }
 
 #[tokio::test]
