@@ -2,10 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, OpenOptions},
-    io::{self, Write},
+    fs::{self, File},
+    io::{self, Read, Write},
+    path::Path,
     thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
 use parking_lot::Mutex;
@@ -14,13 +15,19 @@ use crate::{
     Arguments,
     actors::{ADMIN_ACTIONS, CLIENT_ACTIONS, FAULTS},
     checker::Violation,
-    child, expected, plan,
+    child, error_at, expected, plan,
     report::Report,
     shrink::shrink,
 };
 
 /// Number of seeds if neither a number nor a time is given.
 const DEFAULT_SEEDS: u64 = 20;
+
+/// Number of seeds within which `--having` must match.
+const SEEDS_TRIED: usize = 10_000;
+
+/// Number of seeds between two reports of progress.
+const PROGRESS_SEEDS: usize = 50;
 
 /// Runs one seed, and prints its events. Returns false if it fails unexpectedly.
 pub fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
@@ -30,19 +37,26 @@ pub fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
     let (switches, digest) = report.schedule;
     println!("{switches} context switches, with the digest {digest:016x}");
     report.violations.iter().for_each(|violation| print_violation(seed, violation));
+    if unexpected(&report).is_none() {
+        println!("Seed {seed} passes.");
+    }
     let shrinks = if arguments.events.is_none() { arguments.shrink } else { 0 };
     explain(seed, &report, shrinks)
 }
 
 /// Runs many seeds. Returns false if one fails unexpectedly.
 pub fn run_many(arguments: &Arguments) -> io::Result<bool> {
-    let reports = Mutex::new(read_results(arguments)?);
+    let open = |path: &Path| open_results(path).map_err(|error| error_at(path, error));
+    let (file, reports) = arguments.resume.as_deref().map(open).transpose()?.unzip();
+    let reports = Mutex::new(reports.unwrap_or_default());
     let random = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() * 1_000;
     let first = arguments.first.or(reports.lock().keys().next().copied()).unwrap_or(random);
     let count =
         arguments.seeds.unwrap_or(if arguments.hours.is_some() { u64::MAX } else { DEFAULT_SEEDS });
     let is_wanted = |seed: &u64| plan::matches(*seed, &arguments.having);
-    let limit = arguments.hours.and_then(|hours| Duration::try_from_secs_f64(hours * 3_600.0).ok());
+    if !(first..).take(SEEDS_TRIED).any(|seed| is_wanted(&seed)) {
+        return Err(io::Error::other(format!("--having matches none of {SEEDS_TRIED} seeds")));
+    }
     let (seeds, began, resumed) = (
         Mutex::new((first..).filter(is_wanted).take(count as usize)),
         Instant::now(),
@@ -50,7 +64,7 @@ pub fn run_many(arguments: &Arguments) -> io::Result<bool> {
     );
     println!("Seeds from {first} on");
     let work = |core| {
-        while limit.is_none_or(|limit| began.elapsed() < limit) {
+        while arguments.hours.is_none_or(|limit| began.elapsed() < limit) {
             let Some(seed) = seeds.lock().find(|seed| !reports.lock().contains_key(seed)) else {
                 break;
             };
@@ -60,15 +74,13 @@ pub fn run_many(arguments: &Arguments) -> io::Result<bool> {
             log.filter(|_| report.violations.is_empty()).map(fs::remove_file).transpose()?;
             let mut reports = reports.lock();
             report.violations.iter().for_each(|violation| print_violation(seed, violation));
-            if let Some(path) = &arguments.resume {
-                let line = serde_json::to_string(&(seed, &report))? + "\n";
-                OpenOptions::new()
-                    .create(true)
-                    .append(true)
-                    .open(path)?
-                    .write_all(line.as_bytes())?;
+            if let Some(mut file) = file.as_ref() {
+                file.write_all((serde_json::to_string(&(seed, &report))? + "\n").as_bytes())?;
             }
             reports.insert(seed, report);
+            if reports.len().is_multiple_of(PROGRESS_SEEDS) {
+                println!("{} seeds so far", reports.len());
+            }
         }
         io::Result::Ok(())
     };
@@ -86,11 +98,19 @@ pub fn run_many(arguments: &Arguments) -> io::Result<bool> {
     failed.first().map_or(Ok(true), |(seed, report)| explain(**seed, report, arguments.shrink))
 }
 
-/// Reads the results of earlier runs. A line that an interruption has cut short is skipped.
-fn read_results(arguments: &Arguments) -> io::Result<BTreeMap<u64, Report>> {
-    let path = arguments.resume.as_ref().filter(|path| path.exists());
-    let text = path.map(fs::read_to_string).transpose()?.unwrap_or_default();
-    Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+/// Opens a file of results for appending, and reads those of earlier runs. A line that an
+/// interruption has cut short is removed.
+fn open_results(path: &Path) -> io::Result<(File, BTreeMap<u64, Report>)> {
+    let mut file = File::options().read(true).append(true).create(true).open(path)?;
+    let mut text = String::new();
+    file.read_to_string(&mut text)?;
+    let (whole, last) = text.split_at(text.rfind('\n').map_or(0, |end| end + 1));
+    let results: Option<_> =
+        whole.lines().map(|line| serde_json::from_str::<(u64, Report)>(line).ok()).collect();
+    let results = results.filter(|_| last.is_empty() || last.starts_with('['));
+    let results = results.ok_or_else(|| io::Error::other("not a file of results"))?;
+    file.set_len(whole.len() as u64)?;
+    Ok((file, results))
 }
 
 fn unexpected(report: &Report) -> Option<&Violation> {

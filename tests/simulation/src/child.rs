@@ -14,7 +14,7 @@ use std::{
 
 use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 use rustix::{
-    process::{Resource, Rlimit, getrlimit, setrlimit},
+    process::{Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit},
     thread::{CpuSet, sched_getaffinity, sched_setaffinity},
 };
 
@@ -119,6 +119,8 @@ pub fn main(seed: u64, numbers: Option<&[usize]>, core: usize) -> io::Result<()>
         setgroups(&[])?;
         setresgid(group, group, group).and_then(|()| setresuid(user, user, user))?;
     }
+    // The simulated servers ignore signals. A change of the user clears this setting.
+    set_parent_process_death_signal(Some(Signal::KILL))?;
     let mut events = plan::events(seed);
     events.retain(|event| numbers.is_none_or(|numbers| numbers.contains(&event.number)));
     let report = crate::run::run(seed, plan::site(seed), events);

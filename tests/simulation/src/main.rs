@@ -21,7 +21,13 @@ mod run;
 mod shrink;
 mod world;
 
-use std::{fs, io, path::PathBuf, process::ExitCode};
+use std::{
+    fmt::Display,
+    fs, io,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use clap::Parser;
 
@@ -33,10 +39,10 @@ struct Arguments {
     #[arg(conflicts_with_all = ["hours", "seeds", "first", "resume"])]
     seed: Option<u64>,
     /// Run seeds for this long
-    #[arg(long)]
-    hours: Option<f64>,
+    #[arg(long, value_parser = parse_hours, allow_negative_numbers = true)]
+    hours: Option<Duration>,
     /// Run this many seeds [default: 20, unless --hours is given]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
     /// Begin with this seed [default: a random one]
     #[arg(long, value_name = "SEED")]
@@ -61,12 +67,24 @@ struct Arguments {
     child: Option<usize>,
 }
 
+fn parse_hours(text: &str) -> Result<Duration, &'static str> {
+    let time = text.parse().ok().and_then(|it: f64| Duration::try_from_secs_f64(it * 3_600.0).ok());
+    time.filter(|time| !time.is_zero()).ok_or("expected a positive number, such as 0.5")
+}
+
+/// Adds a path to an error.
+fn error_at(path: &Path, error: impl Display) -> io::Error {
+    io::Error::other(format!("{}: {error}", path.display()))
+}
+
 impl Arguments {
     /// Returns the path of a seed's log, whose directory it creates.
     fn log_of(&self, seed: u64) -> io::Result<Option<PathBuf>> {
-        let path =
-            |dir: &PathBuf| fs::create_dir_all(dir).map(|()| dir.join(format!("{seed}.log")));
-        self.log.as_ref().map(path).transpose()
+        let Some(dir) = &self.log else {
+            return Ok(None);
+        };
+        fs::create_dir_all(dir).map_err(|error| error_at(dir, error))?;
+        Ok(Some(dir.join(format!("{seed}.log"))))
     }
 }
 

@@ -149,7 +149,7 @@ impl Driver {
                 _ => format!(", user{account} at {}", node.name()),
             };
             let outcome =
-                result.as_ref().map_or_else(|error| format!("FAILED: {error}"), String::clone);
+                result.as_ref().map_or_else(|error| format!("no success: {error}"), String::clone);
             world.tell(&format!("#{number} {}{subject}: {outcome}", action.name));
             result.inspect(|_| world.reach(&format!("action: {}", action.name))).is_ok()
         };

@@ -75,7 +75,7 @@ impl Action {
 /// Operations of mail clients and remote servers.
 pub static CLIENT_ACTIONS: &[Action] = &[
     action("smtp deliver", 6, Actor::Sender, smtp::deliver),
-    action("smtp deliver to an unknown address", 1, Actor::Sender, smtp::deliver_to_unknown),
+    action("smtp deliver to the catch-all", 1, Actor::Sender, smtp::deliver_to_unknown),
     action("smtp submit", 1, Actor::User, smtp::submit),
     action("imap read", 3, Actor::User, imap::read),
     action("imap append", 4, Actor::User, imap::append),
