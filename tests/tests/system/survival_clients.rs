@@ -31,8 +31,8 @@ const LASTS: Duration = Duration::from_secs(30);
 const LASTS_LONG: Duration = Duration::from_secs(600);
 /// Pause between two messages to an account.
 const PACE: Duration = Duration::from_millis(150);
-/// Time for a client to fetch the last messages.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
+/// Time for a client to fetch the last messages. On a busy machine, Thunderbird may still be starting.
+const ENDS_WITHIN: Duration = Duration::from_secs(180);
 
 /// Work of a program, with its own folder and account.
 struct Work<'c> {
