@@ -14,7 +14,7 @@ use super::{
     header::{ADDRESS_NAMES, Column, Header, Names, SEPARATORS},
     options::{CommentedRows, FormatOptions},
     table::{COMMENT, Item, Record, Table},
-    values::{is_formula_error, resembles_hash},
+    values::{is_formula_error, resembles_hash, unlock},
 };
 
 /// Maximum number of invalid lines that an error lists.
@@ -180,14 +180,14 @@ fn plaintext(cell: &str) -> Result<Option<&str>, &'static str> {
         let is_allowed = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || "-.".contains(c);
         name.len() >= 3 && name.chars().all(is_allowed)
     };
-    match cell.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
-        Some(("PLAIN" | "CLEAR" | "CLEARTEXT", password)) => Ok(Some(password)),
+    match unlock(cell).strip_prefix('{').and_then(|rest| rest.split_once('}')) {
+        Some(("PLAIN" | "CLEAR" | "CLEARTEXT", text)) if unlock(cell) == cell => Ok(Some(text)),
         Some((scheme, _)) if is_scheme(scheme) => match is_supported_scheme(scheme) {
             true => Ok(None),
             false => Err("the password may be a hash; remove it, or put {PLAIN} before it"),
         },
-        _ if cell.starts_with("!{") => Ok(Some(cell)),
-        _ => Ok((!resembles_hash(cell) && !cell.is_empty()).then_some(cell)),
+        Some(_) => Ok(Some(cell)),
+        None => Ok((!resembles_hash(cell) && !cell.is_empty()).then_some(cell)),
     }
 }
 
@@ -279,6 +279,13 @@ mod tests {
                      c@x.org,$1$saltsalt$0123456789012345678901\nd@x.org,$ca$h$\n";
         let expected = ["a@x.org//", "b@x.org//pw", "c@x.org//", "d@x.org//$ca$h$"];
         assert_eq!(parsed(file), expected);
+        for lock in ["!", "!!", "*LK*"] {
+            for hash in ["", "{SSHA}c2FsdA==", "{PLAIN}pw", "$1$saltsalt$0123456789012345678901"] {
+                assert_eq!(plaintext(&format!("{lock}{hash}")), Ok(None), "{lock}{hash}");
+            }
+            let password = format!("{lock}{{Summer}}24");
+            assert_eq!(plaintext(&password), Ok(Some(password.as_str())));
+        }
     }
 
     #[test]
