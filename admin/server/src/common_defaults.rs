@@ -139,6 +139,10 @@ mod tests {
         note_kept_mail(&store).await.unwrap();
         assert_eq!(UnsetDefaults::read(&store).await.unwrap().opt_outs, []);
         assert_eq!(store.setting(KEPT.0).await.unwrap(), None, "0.5.0 would act on it");
+        let (name, value) = (KEPT.0.to_owned(), Some(KEPT.1.into()));
+        store.command(MetaCommand::PutSetting { name, value }).await.unwrap();
+        note_kept_mail(&store).await.unwrap();
+        assert_eq!(UnsetDefaults::read(&store).await.unwrap().opt_outs, [KeptMail]);
     }
 
     #[tokio::test]

@@ -113,10 +113,13 @@ impl RequestHandler {
             note_kept_mail(&*self.directory).await?;
         }
         let is_site = owner == PolicySubject::Site;
-        let has_built_in = Autoexpunge::built_in(&*self.directory).await? != Autoexpunge::default();
+        let built_in = match is_site {
+            true => Autoexpunge::built_in(&*self.directory).await?,
+            false => Autoexpunge::default(),
+        };
         let keep_deleted_days = match keep_deleted_days {
             // Below level 17, an unset time can pass for an opt-out of 0.5.0.
-            Some(LimitSetting::Inherited) if is_site && !has_built_in => {
+            Some(LimitSetting::Inherited) if is_site && built_in.keep_deleted_days.is_none() => {
                 Some(LimitSetting::Value(Autoexpunge::KEEP_DELETED_DAYS))
             }
             Some(LimitSetting::Unlimited) => Some(LimitSetting::Value(0)),
@@ -128,14 +131,11 @@ impl RequestHandler {
             other_days: edited(old.other_days, other_days, is_site),
             keep_deleted_days: edited(old.keep_deleted_days, keep_deleted_days, is_site),
         };
-        let (mut value, changed) = self.edit_limits(owner, edit).await?;
-        if is_site {
-            value = value.or(Autoexpunge::built_in(&*self.directory).await?);
-        }
+        let (value, changed) = self.edit_limits(owner, edit).await?;
         if let (Some(record), Some(_)) = (&record, keep_deleted_days) {
             self.follow_retention(record).await?;
         }
-        let setting = describe(domain, record.map(|record| record.address), value);
+        let setting = describe(domain, record.map(|record| record.address), value.or(built_in));
         Ok(QuotaReply::AutoexpungeSet { setting, changed })
     }
 
