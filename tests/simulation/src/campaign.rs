@@ -107,7 +107,7 @@ fn open_results(path: &Path) -> io::Result<(File, BTreeMap<u64, Report>)> {
     let (whole, last) = text.split_at(text.rfind('\n').map_or(0, |end| end + 1));
     let results: Option<_> =
         whole.lines().map(|line| serde_json::from_str::<(u64, Report)>(line).ok()).collect();
-    let results = results.filter(|_| last.is_empty() || last.starts_with('['));
+    let results = results.filter(|_| last.is_empty() || !whole.is_empty());
     let results = results.ok_or_else(|| io::Error::other("not a file of results"))?;
     file.set_len(whole.len() as u64)?;
     Ok((file, results))

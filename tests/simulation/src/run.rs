@@ -12,7 +12,7 @@ use mailrook_types::SIMULATED_BATCH_SIZE;
 
 use crate::{
     actors::{Actor, FAILOVER, FAULTS, SETTLE, Turn},
-    checker::{AccountId, Circumstance, Rule, audit},
+    checker::{AccountId, Circumstance, Exception, Rule, audit},
     plan::{Event, SitePlan, small_batch_size},
     report::Report,
     world::{INTERNET, World, internet, tables},
@@ -78,10 +78,11 @@ fn restart_servers(world: &World) {
         drop(world.hibernation.lock());
         for (node, exit) in world.site.ended_servers() {
             let mut ledger = world.ledger();
-            // A server aborts if its log fails, or if a pause makes its shutdown time out.
             let may_abort = ledger.circumstances.contains(&Circumstance::FailingDisk)
                 || os::now() < ledger.resumed_at + 2 * RESTART_DELAY;
-            if exit == Exit::Aborted && !may_abort {
+            if exit == Exit::Aborted && may_abort {
+                ledger.exceptions.insert(Exception::ServerAborted);
+            } else if exit == Exit::Aborted {
                 ledger.violate(Rule::InvariantsHold, format!("{} has aborted", node.name()));
             }
             world.site.start(node);

@@ -51,7 +51,7 @@ fn run_goes_on_from_its_recorded_results() {
 #[test]
 fn bad_arguments_are_refused_before_any_seed_runs() {
     let other = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&other, "other text").unwrap();
+    fs::write(&other, "[other text]").unwrap();
     let other = other.path().display();
     for (arguments, cause) in [
         ("--hours -1", "a positive number"),

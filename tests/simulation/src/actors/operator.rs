@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{PASSWORD, Turn, hibernate};
 use crate::{
-    checker::Circumstance,
+    checker::{Circumstance, Exception},
     report::fixed_words,
     world::{
         config::BACKUP_KEY,
@@ -135,8 +135,10 @@ impl Operator<'_> {
                 let mut lines = Vec::from_iter(
                     problems.map(|it| format!("{} {}", text(&it["found"]), text(&it["advice"]))),
                 );
-                // That mail stays queued until it expires, in case its account comes back.
-                lines.retain(|it| !it.contains("the account that scheduled the message"));
+                let waits = |it: &mut String| it.contains("the account that scheduled the message");
+                if lines.extract_if(.., waits).count() > 0 {
+                    self.turn.world.ledger().exceptions.insert(Exception::ScheduledMailWaits);
+                }
                 (status["ready"] != true || !lines.is_empty()).then(|| (node, lines.join("\n")))
             }
             Err(error) => Some((node, format!("{error}\n{}", site.last_words(node)))),

@@ -82,6 +82,10 @@ pub enum Exception {
     FiledPrivately,
     /// After a clock was a day or more ahead, queued mail may bounce, or wait for that date.
     QueueMisdated,
+    /// `status` reports the scheduled mail of a removed or disabled account until that mail expires.
+    ScheduledMailWaits,
+    /// A server may abort if its disk fails, or if a pause makes its shutdown time out.
+    ServerAborted,
     /// The next hop may get a message twice.
     SentTwice,
 }
