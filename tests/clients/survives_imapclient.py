@@ -23,6 +23,7 @@ works.select_folder("INBOX")
 waits.idle()
 folder = os.environ["WORK"]
 following, seen = 1, []
+open(f"{folder}/ready", "wb").close()
 
 
 def body(uid, size):

@@ -26,6 +26,7 @@ client.on('error', fail);
 client.on('close', () => isOver || fail('the connection was closed'));
 await client.connect();
 const lock = await client.getMailboxLock('INBOX');
+writeFileSync(`${env.WORK}/ready`, '');
 let next = 1;
 const [seen, filed] = [[], []];
 

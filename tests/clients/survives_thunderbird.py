@@ -13,39 +13,44 @@ folder = os.environ["WORK"]
 
 # What a user would be shown is kept; then the account is made, as its assistant makes one.
 BEGIN = """
-globalThis.shown = [];
+// Each script has its own globals, but all share MailServices.
+MailServices.shown = [];
 MailServices.mailSession.addUserFeedbackListener({
-    onAlert(text) { globalThis.shown.push(text); return true; },
-    onCertError() { globalThis.shown.push("certificate"); },
+    onAlert(text) { MailServices.shown.push(text); return true; },
+    onCertError() { MailServices.shown.push("certificate"); },
     QueryInterface: ChromeUtils.generateQI(["nsIMsgUserFeedbackListener"]),
 });
 MailServices.mailSession.alertUser("an error", null, true);
-if (globalThis.shown.pop() !== "an error") throw new Error("errors are not seen");
-const [port, user, password] = arguments;
-const login = Cc["@mozilla.org/login-manager/loginInfo;1"].createInstance(Ci.nsILoginInfo);
-login.init("imap://localhost", null, "imap://localhost", user, password, "", "");
-await Services.logins.addLoginAsync(login);
-const server = MailServices.accounts.createIncomingServer(user, "localhost", "imap");
-Object.assign(server, { port: Number(port), socketType: 0, authMethod: 3, doBiff: true, biffMinutes: 1 });
-const account = MailServices.accounts.createAccount();
-account.incomingServer = server;
-server.performBiff(null);
+if (MailServices.shown.pop() !== "an error") throw new Error("errors are not seen");
+const load = name => ChromeUtils.importESModule(`resource:///modules/accountcreation/${name}.sys.mjs`)[name];
+const [port, username, password] = arguments;
+const config = new (load("AccountConfig"))();
+const access = { hostname: "localhost", username, password, socketType: Ci.nsMsgSocketType.plain, auth: Ci.nsMsgAuthMethod.passwordCleartext };
+Object.assign(config.incoming, access, { type: "imap", port: Number(port), checkInterval: 1 });
+Object.assign(config.outgoing, access, { type: "smtp", port: 587 });
+Object.assign(config.identity, { realname: "A user", emailAddress: username });
+config.rememberPassword = true;
+const account = await load("CreateInBackend").createAccountInBackend(config);
+// As when its user opens INBOX.
+const inbox = account.incomingServer.rootFolder.getFolderWithFlags(Ci.nsMsgFolderFlags.Inbox).QueryInterface(Ci.nsIMsgImapMailFolder);
+const result = await new Promise(resolve => inbox.updateFolderWithListener(null, { OnStartRunningUrl() {}, OnStopRunningUrl: (_, code) => resolve(code) }));
+if (result !== Cr.NS_OK) throw new Error(`INBOX does not open: ${result}`);
 """
 
 LOOK = """
-const server = MailServices.accounts.accounts[0].incomingServer;
+const server = MailServices.accounts.defaultAccount.incomingServer;
 const inbox = server.rootFolder.getFolderWithFlags(Ci.nsMsgFolderFlags.Inbox);
 const messages = [...inbox.messages];
 const unread = messages.filter(message => !message.isRead);
 if (unread.length) inbox.markMessagesRead(unread, true);
 const isHere = message => Boolean(message.flags & Ci.nsMsgMessageFlags.Offline);
-return { subjects: messages.map(message => message.subject), bodies: messages.filter(isHere).length, unread: unread.length, shown: globalThis.shown };
+return { subjects: messages.map(message => message.subject), bodies: messages.filter(isHere).length, unread: unread.length, shown: MailServices.shown };
 """
 
 # What a user does who wants everything at hand.
 ASK = """
 const NS_MSG_FOLDER_BUSY = 0x8055000a;
-const server = MailServices.accounts.accounts[0].incomingServer;
+const server = MailServices.accounts.defaultAccount.incomingServer;
 const inbox = server.rootFolder.getFolderWithFlags(Ci.nsMsgFolderFlags.Inbox);
 inbox.getNewMessages(null, null);
 try {
@@ -58,22 +63,23 @@ try {
 
 with thunderbird.started(folder) as marionette:
     marionette.run(BEGIN, os.environ["IMAP"], os.environ["USER"], os.environ["PASSWORD"])
+    open(f"{folder}/ready", "wb").close()
     looked = {}
 
     def look():
         looked.update(marionette.run(LOOK))
-        assert not looked["shown"], looked["shown"]
+        assert looked["shown"] == [], looked["shown"]
 
     while not os.path.exists(f"{folder}/stop"):
         time.sleep(0.5)
         look()
+    assert looked["subjects"], "no mail has come unasked"
     progressed, before = time.monotonic(), None
     while time.monotonic() - progressed < ENDS_WITHIN:
         marionette.run(ASK)
         time.sleep(2)
         look()
-        # On a busy machine it may not have looked for mail yet.
-        complete = 0 < looked["bodies"] == len(looked["subjects"]) and not looked["unread"]
+        complete = looked["bodies"] == len(looked["subjects"]) and not looked["unread"]
         if complete and before == looked:
             break
         if before != looked:

@@ -31,7 +31,9 @@ const LASTS: Duration = Duration::from_secs(30);
 const LASTS_LONG: Duration = Duration::from_secs(600);
 /// Pause between two messages to an account.
 const PACE: Duration = Duration::from_millis(150);
-/// Time for a client to fetch the last messages. On a busy machine, Thunderbird may still be starting.
+/// Time for a client to start and log in, on a busy machine.
+const READY_WITHIN: Duration = Duration::from_secs(180);
+/// Time for a client to fetch the last messages.
 const ENDS_WITHIN: Duration = Duration::from_secs(180);
 
 /// Work of a program, with its own folder and account.
@@ -40,7 +42,8 @@ struct Work<'c> {
     space: &'c Space,
     account: &'c Account,
     certificate: &'c Path,
-    folder: TempDir,
+    /// Has a file `ready` once the program has logged in.
+    folder: &'c TempDir,
 }
 
 /// A client program, and its expected result.
@@ -72,29 +75,29 @@ fn real_clients_see_no_errors_while_back_ends_are_killed() {
     // The mail stops first; then the clients fetch the last messages and end.
     let (no_more, stop) = (AtomicBool::new(false), AtomicBool::new(false));
     let (no_more, stop, space) = (&no_more, &stop, &*space);
+    let folders = PROGRAMS.map(|_| tempfile::tempdir().unwrap());
     let (found, kills) = thread::scope(|scope| {
-        let programs = PROGRAMS.iter().zip(&accounts);
+        let programs = PROGRAMS.iter().zip(&accounts).zip(&folders);
         let running: Vec<_> = programs
-            .map(|(program, account)| {
-                let certificate = &certificate;
-                let work = move || {
-                    let work = Work {
-                        name: program.name,
-                        space,
-                        account,
-                        certificate,
-                        folder: tempfile::tempdir().unwrap(),
-                    };
-                    (program.run)(&work, stop)
-                };
-                (program, scope.spawn(work))
+            .map(|((program, account), folder)| {
+                let (name, certificate) = (program.name, &certificate);
+                let work = Work { name, space, account, certificate, folder };
+                (program, scope.spawn(move || (program.run)(&work, stop)))
             })
             .collect();
+        let stop = Signal(stop);
+        let begun = Instant::now();
+        for ((program, work), folder) in running.iter().zip(&folders) {
+            while !folder.path().join("ready").exists() && !work.is_finished() {
+                assert!(begun.elapsed() < READY_WITHIN, "{} does not log in", program.name);
+                thread::sleep(PACE);
+            }
+        }
         let sending: Vec<_> = accounts
             .iter()
             .map(|account| scope.spawn(move || send(space, account, no_more)))
             .collect();
-        let (no_more, stop) = (Signal(no_more), Signal(stop));
+        let no_more = Signal(no_more);
         let kills = kill_in_turn(&mut cluster, lasts());
         drop(no_more);
         let sent: Vec<Vec<String>> = sending.into_iter().map(|s| s.join().unwrap()).collect();
@@ -223,7 +226,7 @@ impl Work<'_> {
         let scripts = env::current_dir().unwrap().join("clients");
         let (said, mut file) = (self.path("said"), File::options());
         let said = file.create(true).append(true).open(said).unwrap();
-        let most = (lasts() + 2 * ENDS_WITHIN).as_secs();
+        let most = (READY_WITHIN + lasts() + 2 * ENDS_WITHIN).as_secs();
         let mut command = self.space.command("timeout");
         command
             .arg(most.to_string())
@@ -260,6 +263,7 @@ impl Work<'_> {
             let ended = self.run(Path::new("/bin/sh"), script, protocol);
             let is_fine = ended.code().is_some_and(|code| fine.contains(&code));
             assert!(is_fine, "{} ended with {ended}: {}", self.name, self.said());
+            File::create(self.path("ready")).unwrap();
             times += 1;
             if is_last {
                 break;
