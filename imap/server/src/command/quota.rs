@@ -1,10 +1,12 @@
-//! GETQUOTA, GETQUOTAROOT and SETQUOTA (RFC 9208). Each account has one quota root. The user's own
-//! has an empty name; another user's is named after that user's mailbox prefix.
+//! GETQUOTA, GETQUOTAROOT and SETQUOTA (RFC 9208). An account with a limit has one quota root. The
+//! user's own has an empty name; another user's is named after that user's mailbox prefix.
+//!
+//! An account without limits has none, as a QUOTA response must list a resource
+//! (<https://www.rfc-editor.org/rfc/rfc9208#section-7>). Thunderbird disconnects after an empty list.
 
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::{ImapResponseCode, QuotaResource};
-use mailrook_store_api::shard::QuotaUsage;
 use mailrook_types::{AccountId, Address, MailboxName, Rights};
 
 use crate::{
@@ -21,9 +23,11 @@ const STORAGE_UNIT: u64 = 1024;
 
 pub(crate) async fn get(session: &mut ImapSession, root: &str) -> CommandResult {
     session.account()?;
-    let owner = owner_of(session, root).await?;
-    let reply = TaggedResponse::no("no such quota root").with_code(ImapResponseCode::NonExistent);
-    send_quota(session, root, owner.ok_or(reply)?).await?;
+    let no_root =
+        || TaggedResponse::no("no such quota root").with_code(ImapResponseCode::NonExistent);
+    let owner = owner_of(session, root).await?.ok_or_else(no_root)?;
+    let resources = resources(session, owner).await?.ok_or_else(no_root)?;
+    session.writer().quota(root, &resources);
     Ok(TaggedResponse::ok("GETQUOTA completed"))
 }
 
@@ -37,8 +41,11 @@ pub(crate) async fn get_root(session: &mut ImapSession, mailbox: &str) -> Comman
     target.require_rights(&*store, Rights::READ).await?;
     let root = target.guest.as_ref().map_or(ROOT, GuestAccess::quota_root);
     let shown = target.internal_name()?;
-    session.writer().quota_root(shown.as_str(), &[root]);
-    send_quota(session, root, target.owner).await?;
+    let resources = resources(session, target.owner).await?;
+    session.writer().quota_root(shown.as_str(), resources.is_some().then_some(root).as_slice());
+    if let Some(resources) = resources {
+        session.writer().quota(root, &resources);
+    }
     Ok(TaggedResponse::ok("GETQUOTAROOT completed"))
 }
 
@@ -73,19 +80,13 @@ async fn owner_of(
     Ok(readable.then_some(owner.id))
 }
 
-async fn send_quota(
+/// Returns the resources that have a limit, if there are any.
+async fn resources(
     session: &mut ImapSession,
-    root: &str,
     account: AccountId,
-) -> Result<(), CommandError> {
+) -> Result<Option<Vec<QuotaResource<'static>>>, CommandError> {
     let store = Arc::clone(&session.context.store);
     let usage = store.quota(account).await?.unwrap_or_default();
-    session.writer().quota(root, &resources(&usage));
-    Ok(())
-}
-
-/// Resources that have a limit. The response syntax cannot express unlimited resources.
-fn resources(usage: &QuotaUsage) -> Vec<QuotaResource<'static>> {
     let storage = usage.limit.storage_bytes.map(|limit| QuotaResource {
         name: "STORAGE",
         usage: usage.storage_bytes.div_ceil(STORAGE_UNIT),
@@ -96,5 +97,5 @@ fn resources(usage: &QuotaUsage) -> Vec<QuotaResource<'static>> {
         usage: usage.messages,
         limit,
     });
-    storage.into_iter().chain(messages).collect()
+    Ok(Some(Vec::from_iter(storage.into_iter().chain(messages))).filter(|it| !it.is_empty()))
 }

@@ -206,6 +206,9 @@ async fn quota() {
                S: * QUOTAROOT INBOX ""
                S: * QUOTA "" (STORAGE 0 1)
                S: a2 OK ...
+               C: b2 GETQUOTA ""
+               S: * QUOTA "" (STORAGE 0 1)
+               S: b2 OK ...
                C: a3 SETQUOTA "" (STORAGE 100000)
                S: a3 NO [NOPERM] ...
                C: a4 GETQUOTA nowhere

@@ -153,7 +153,7 @@ async fn delta_chat_prefetches_and_gets_no_zero_quota() {
            S: * 3 FETCH (UID 3 ... BODY[HEADER.FIELDS (MESSAGE-ID CHAT-VERSION)] {2}
            S~ A2 OK ...
            C: A3 GETQUOTAROOT "INBOX"
-           S* * QUOTA "" ()
+           S: * QUOTAROOT INBOX
            S: A3 OK ..."#,
     )
     .await;

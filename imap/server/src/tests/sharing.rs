@@ -11,7 +11,9 @@ use mailrook_sharing::RevokedDomainAccess;
 use mailrook_store_api::{
     AccountDirectory, Mailstore,
     meta::MetaCommand,
-    shard::{AccountOperation, AclGrantee, MailboxRef, NewMailbox},
+    shard::{
+        AccountAdminOperation, AccountOperation, AclGrantee, MailboxRef, NewMailbox, QuotaLimit,
+    },
 };
 use mailrook_types::{Address, Domain, MailboxName, Rights, RightsUpdate};
 
@@ -131,6 +133,10 @@ async fn an_owner_gives_rights_and_lists_them() {
 async fn what_is_shared_is_listed_and_read() {
     let rig = Rig::new().await;
     let (mut owner, mut bob) = shared(&rig, "lr").await;
+    let limit = QuotaLimit { storage_bytes: None, messages: Some(100) };
+    let set_quota = AccountOperation::Account(AccountAdminOperation::SetQuota(limit));
+    let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
+    rig.twin.execute_operation(&mut sequence, rig.account, set_quota).await.unwrap().unwrap();
     play(
         &mut [&mut owner, &mut bob],
         r#"C2: a1 LIST "" *
@@ -161,7 +167,7 @@ async fn what_is_shared_is_listed_and_read() {
            S2: a7 NO [NOPERM] ...
            C2: a8 GETQUOTAROOT "Other Users/user1@example.test/Projects"
            S2: * QUOTAROOT "Other Users/user1@example.test/Projects" "Other Users/user1@example.test"
-           S2: * QUOTA "Other Users/user1@example.test" ()
+           S2: * QUOTA "Other Users/user1@example.test" (MESSAGE 6 100)
            S2: a8 OK ...
            C2: a9 SELECT "Other Users/user1@example.test/INBOX"
            S2~ a9 NO [NONEXISTENT] ...

@@ -184,20 +184,16 @@ fn create_refuses_invalid_mailbox_names() {
 }
 
 #[test]
-fn getquotaroot_and_getquota_report_the_quota() {
-    // RFC 9208 §4.
+fn account_without_limits_has_no_quota_root() {
+    // RFC 9208 §4.1.2. Its grammar has no empty list of resources.
     with_mail(1).play(
         r#"C: a1 GETQUOTAROOT INBOX
-         S* * QUOTAROOT INBOX <<root>>
-         S* * QUOTA <<root>> (...)
+         S: * QUOTAROOT INBOX
          S: a1 OK ...
-         C: a2 GETQUOTA <<root>>
-         S* * QUOTA <<root>> (...)
-         S: a2 OK ...
+         C: a2 GETQUOTA ""
+         S: a2 NO ...
          C: a3 GETQUOTA "no such root"
-         S: a3 NO ...
-         C: a4 GETQUOTAROOT INBOX
-         S~ a4 OK ..."#,
+         S: a3 NO ..."#,
     );
 }
 
