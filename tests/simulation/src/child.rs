@@ -76,7 +76,10 @@ pub fn spawn(
     log.map(|path| fs::write(path, &text)).transpose()?;
     let mut report: Report = serde_json::from_slice(&fs::read(report_path)?).unwrap_or_else(|_| {
         let last_lines = Vec::from_iter(text.lines().skip(text.lines().count().saturating_sub(15)));
-        let description = format!("the simulation ended with {status}:\n{}", last_lines.join("\n"));
+        let description = format!(
+            "the simulation ended with {status} (its limit is {CPU_SECONDS_MAX} s of CPU time):\n{}",
+            last_lines.join("\n")
+        );
         let violation = Violation {
             rule: Rule::InvariantsHold,
             circumstances: BTreeSet::new(),
