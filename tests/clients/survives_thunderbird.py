@@ -10,6 +10,7 @@ import thunderbird
 
 ENDS_WITHIN = 40  # after the last message or body that came
 folder = os.environ["WORK"]
+os.environ["MOZ_LOG"] = "IMAP:3"
 
 # What a user would be shown is kept; then the account is made, as its assistant makes one.
 BEGIN = """
@@ -86,5 +87,10 @@ with thunderbird.started(folder) as marionette:
             progressed = time.monotonic()
         before = dict(looked)
     assert looked["bodies"] == len(looked["subjects"]), (looked["bodies"], len(looked["subjects"]))
+# It shows no error for a response that it cannot parse.
+with open(f"{folder}/thunderbird", encoding="utf-8", errors="replace") as file:
+    log = list(file)
+assert any("SendData" in line for line in log), "the IMAP log is missing"
+assert not (unparsed := [line for line in log if "Syntax Error" in line]), unparsed[:4]
 with open(f"{folder}/seen", "w", encoding="utf-8") as file:
     file.writelines(f"{subject}\n" for subject in looked["subjects"])
