@@ -66,6 +66,7 @@ features! {
     JoinTokenRevocation = 15, "revoking join tokens in a CA rotation";
 
     CommonDefaults = 17, "keeping deleted mail, rebalancing and adding shards by default";
+    ImportOnce = 17, "an import that skips deleted and moved mail";
 }
 
 /// Implements `required_feature()` for enums of requests. Each table has the variants that every

@@ -194,6 +194,7 @@ fn import_and_restore_give_mail_no_new_reader() {
     empty_staff();
     let (code, printed, _) = node.run(&restore);
     assert!(code == 1 && printed.contains("now shared with bob@example.test, who"), "{printed}");
+    write(".Staff/cur/2.a:2,S", "Subject: late\n\ntext\n");
     let said = node.refused(&import);
     assert!(said.contains("shared with rob@example.test, but"), "{said}");
     assert_eq!(message_count(node, USER, "Staff"), 0);

@@ -116,8 +116,9 @@ impl AccountMail {
         self.call(request::read(folder.id, uids)).await
     }
 
-    /// Returns, for each origin, the new UID under which its message was added to the folder, even
-    /// if it has been expunged since. `None` if it was never added, or kept its own UID.
+    /// Returns, for each origin, the UID under which its message was added to the folder, even if it
+    /// has been expunged since. `None` if it was never added, or kept its own UID other than with
+    /// [`UidChoice::Once`](crate::UidChoice::Once).
     pub async fn find_origins(
         &self,
         folder: &Folder,

@@ -61,7 +61,7 @@ pub struct OpenedFolder {
     /// The folder.
     pub folder: Folder,
     /// True if the folder has the source's UIDVALIDITY, so that messages can keep their UIDs.
-    /// Otherwise they must be added with [`UidChoice::New`](crate::UidChoice::New).
+    /// Otherwise their [`UidChoice`](crate::UidChoice) must name no UID.
     pub keeps_uids: bool,
 }
 

@@ -35,7 +35,7 @@ pub enum AddOutcome {
     /// The message was stored under this UID.
     Added(Uid),
     /// An earlier run stored the message under this UID. Its flags are unchanged. For a migration,
-    /// the user may have expunged it since; an import adds an expunged message again.
+    /// or with [`UidChoice::Once`], the user may have expunged it since.
     Present(Uid),
     /// The message was not stored, for this reason.
     Failed(String),

@@ -32,7 +32,7 @@
 //! | Index | `10` account `19` | list of Sieve scripts, vacation and forwarding |
 //! | Index | `10` account `1a` script | text of a Sieve script |
 //! | Index | `10` account `1b` mailbox uid | POP3 UIDL that the message had on another server |
-//! | Index | `10` account `1c` mailbox origin | new UID that an adopted message was given |
+//! | Index | `10` account `1c` mailbox origin | UID of an adopted message |
 //! | Index | `10` account `1d` | counters of the contact cards |
 //! | Index | `10` account `1e` key | contact card |
 //! | Index | `10` account `1f` version | ID of the card whose last change has this version |

@@ -92,8 +92,8 @@ pub struct ForeignNumbers {
     pub highest_modseq: ModSeq,
 }
 
-/// Digest of a message's identity in its source. If a mailbox assigns a new UID to a message, it
-/// keeps the message's origin for as long as the mailbox exists.
+/// Digest of a message's identity in its source. If a mailbox assigns a new UID to a message, or
+/// adopts it with [`UidChoice::Once`], it keeps the message's origin for as long as the mailbox exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageOrigin(pub [u8; 16]);
 
@@ -118,6 +118,9 @@ pub enum UidChoice {
     Prefer(Uid, MessageOrigin),
     /// Assign a new UID.
     New(MessageOrigin),
+    /// Like `Prefer`, or like `New` without a UID, but the origin is recorded for a kept UID too. A
+    /// message with a recorded origin is not added again, even if it was expunged or moved.
+    Once(Option<Uid>, MessageOrigin),
 }
 
 /// Unique ID of a message in POP3 (RFC 1939 §7).
@@ -225,7 +228,7 @@ pub enum AdoptionQuery {
     Maildrop,
     /// Next page of a mailbox's stored UIDLs after a UID. Answered by [`AdoptionAnswer::Uidls`].
     Uidls(MailboxId, Option<Uid>),
-    /// New UIDs that a mailbox assigned to adopted messages, looked up by origin. Answered by
+    /// UIDs of the adopted messages whose origins a mailbox has recorded. Answered by
     /// [`AdoptionAnswer::Origins`].
     Origins(MailboxId, Vec<MessageOrigin>),
     /// ACL of a mailbox, even under an exclusive fence. Answered by [`AdoptionAnswer::Acl`].

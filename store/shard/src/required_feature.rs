@@ -7,7 +7,7 @@ use mailrook_types::{Feature, FeatureDisabled, required_features};
 use crate::{
     AccountAdminOperation, AccountMoveStep, AccountOperation, AdoptionChange, AdoptionQuery,
     CardWrite, CommandRefusal, ContactsQuery, DeliveryJobAction, MaildropLockAction, QueueCommand,
-    QueueQuery, ShardCommand, ShardQuery, SharedTableOp, SieveChange, SlotMoveStep,
+    QueueQuery, ShardCommand, ShardQuery, SharedTableOp, SieveChange, SlotMoveStep, UidChoice,
 };
 
 required_features! {
@@ -60,7 +60,14 @@ required_features! {
     DeliveryJobAction { Hold Unhold Retry Delete; }
     AdoptionChange {
         Claim OpenMailbox FinishMailbox ResetMailbox DeleteMailbox RenameMailbox Subscribe SetAcl
-        AddMessages SetFlags Expunge SetUidls;
+        SetFlags Expunge SetUidls;
+        Self::AddMessages { uids, .. } => {
+            Feature::newest(uids.iter().map(UidChoice::required_feature))
+        },
+    }
+    UidChoice {
+        Keep Prefer New;
+        Self::Once(..) => Feature::ImportOnce,
     }
     AdoptionQuery { Fence Maildrop Uidls Origins Acl; }
     CardWrite { Create Update Destroy; }

@@ -199,6 +199,73 @@ fn import_reports_failures_and_rerun_adds_only_missing_messages() {
     assert!(status == 1 && errors.contains("no account nobody@example.test"), "{errors}");
 }
 
+/// Runs an import after its dry run, which must agree. Returns the copied and the present messages.
+fn import_as_predicted(node: &Node, account: &Account, source: &str, folder: &str) -> (u64, u64) {
+    let import = ["import", &account.user, "--from", source, "--into-mailbox", folder];
+    let predicted = succeed(node, &[&import[..], &["--dry-run"]].concat());
+    let report = succeed(node, &import);
+    assert_eq!(predicted["folders"], report["folders"]);
+    (total(&report, "copied"), total(&report, "present"))
+}
+
+#[test]
+fn second_maildir_import_skips_deleted_and_moved_mail_until_the_folder_is_deleted() {
+    let node = Node::start(1).unwrap();
+    let account = node.account(0);
+    let mut imap = login(&node, account);
+    for (folder, uid_list) in [("Kept", Some("3 V7 N3\n1 :1.a\n2 :2.a\n")), ("Renumbered", None)] {
+        let home = tempfile::tempdir().unwrap();
+        let (path, source) =
+            (|name: &str| home.path().join(name), format!("maildir:{}", home.path().display()));
+        for directory in ["cur", "new"] {
+            fs::create_dir(path(directory)).unwrap();
+        }
+        if let Some(uid_list) = uid_list {
+            fs::write(path("dovecot-uidlist"), uid_list).unwrap();
+        }
+        fs::write(path("cur/1.a:2,"), "Subject: deleted\n\ntext\n").unwrap();
+        fs::write(path("new/2.a"), "Subject: moved\n\ntext\n").unwrap();
+        assert_eq!(import_as_predicted(&node, account, &source, folder), (2, 0));
+
+        let select = format!("SELECT {folder}");
+        for command in [&*select, "MOVE 2 INBOX", "STORE 1 +FLAGS (\\Deleted)", "CLOSE"] {
+            imap.ok(command).unwrap();
+        }
+        fs::rename(path("cur/1.a:2,"), path("cur/1.a:2,S")).unwrap();
+        fs::rename(path("new/2.a"), path("cur/2.a:2,F")).unwrap();
+        fs::write(path("new/3.a"), "Subject: late\n\ntext\n").unwrap();
+        assert_eq!(import_as_predicted(&node, account, &source, folder), (1, 2));
+        let messages = &folders(&mut imap)[folder].messages;
+        assert!(messages.len() == 1 && messages[0].content.contains("late"), "{messages:?}");
+
+        imap.ok(&format!("DELETE {folder}")).unwrap();
+        assert_eq!(import_as_predicted(&node, account, &source, folder), (3, 0));
+    }
+}
+
+#[test]
+fn second_mbox_import_skips_deleted_mail_but_no_other_mail_with_its_uids() {
+    let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
+    let (account, file) = (node.account(0), directory.path().join("mbox"));
+    let source = format!("mbox:{}", file.display());
+    let mut imap = login(&node, account);
+    for (uid_validity, subjects, counts) in
+        [(7, "ab", (2, 0)), (7, "abc", (1, 2)), (7, "abca", (1, 3)), (8, "dea", (2, 1))]
+    {
+        let message = |(uid, subject): (u32, char)| {
+            format!(
+                "From a Tue Mar  3 09:00:00 2015\nX-IMAPbase: {uid_validity} 20\nX-UID: {uid}\n\
+                 Subject: {subject}\n\ntext\n\n"
+            )
+        };
+        fs::write(&file, String::from_iter((1..).zip(subjects.chars()).map(message))).unwrap();
+        assert_eq!(import_as_predicted(&node, account, &source, "Old"), counts, "{subjects}");
+        for command in ["SELECT Old", "STORE 1:* +FLAGS (\\Deleted)", "CLOSE"] {
+            imap.ok(command).unwrap();
+        }
+    }
+}
+
 #[test]
 fn mbox_import_maps_files_and_gmail_labels_to_folders_and_skips_bad_files() {
     let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());

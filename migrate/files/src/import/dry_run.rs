@@ -10,20 +10,21 @@ use mailrook_types::{Address, Flags, Keyword, MailboxName, Rights, Uid, UidSet};
 
 use super::Import;
 
-/// Returns the flags of the messages that the folder lacks. It recognises a message by its origin, or
-/// by UID and size.
+/// Returns the flags of the messages that an import would add to the folder. It recognises a message
+/// by its origin, or by UID and size.
 pub(super) async fn find_missing(
     mail: &AccountMail,
     folder: Option<&Folder>,
     batch: &[ForeignMessage],
 ) -> Result<Vec<Flags>, MailError> {
     let all = || batch.iter().map(|message| message.flags.clone()).collect();
-    let Some(folder) = folder.filter(|folder| folder.messages > 0) else {
+    let Some(folder) = folder.filter(|folder| folder.uid_next != Uid::MIN) else {
         return Ok(all());
     };
     let identify = |message: &ForeignMessage| match message.uid {
         UidChoice::Prefer(uid, origin) => (Some(uid), origin),
         UidChoice::New(origin) => (None, origin),
+        UidChoice::Once(uid, origin) => (uid, origin),
         UidChoice::Keep(_) => unreachable!("an import gives each message an origin"),
     };
     let (wanted, origins): (Vec<_>, Vec<_>) = batch.iter().map(identify).unzip();
@@ -41,7 +42,11 @@ pub(super) async fn find_missing(
     let mut missing = Vec::new();
     for ((message, wanted), found) in batch.iter().zip(wanted).zip(found) {
         let is_same = sizes(wanted).is_some_and(|sizes| sizes.contains(&message.content.len()));
-        if !is_same && sizes(found).is_none() {
+        let is_known = match message.uid {
+            UidChoice::Once(..) => found.is_some(),
+            _ => sizes(found).is_some(),
+        };
+        if !is_same && !is_known {
             missing.push(message.flags.clone());
         }
     }

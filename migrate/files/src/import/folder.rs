@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use mailrook_migrate_formats::{self as formats, Message, Problem, SourceFolder, SpillMap};
 use mailrook_migrate_mailbox::{
     AddOutcome, AddedMessages, Folder, ForeignMessage, ForeignNumbers, MailError, MappedFolder,
-    OpenedFolder, PipelinePosition, StoredUidl, UidChoice, Uidl, map_flags,
+    OpenedFolder, PipelinePosition, StoredUidl, Uidl, map_flags,
 };
 use mailrook_types::{Keyword, MailboxName, ModSeq, Uid};
 use tokio::{sync::mpsc, task::JoinSet};
@@ -302,10 +302,7 @@ impl FolderImport<'_, '_> {
                     .warn(Problem::new(name, format!("the keyword {from:?} was renamed to {to}")));
             }
             messages.push(ForeignMessage {
-                uid: match message.uid.filter(|_| keeps_uids) {
-                    Some(uid) => UidChoice::Prefer(uid, origin),
-                    None => UidChoice::New(origin),
-                },
+                uid: self.import.uid_choice(message.uid.filter(|_| keeps_uids), origin),
                 flags: flags.flags,
                 date: message.date,
                 content: std::mem::take(&mut message.content),

@@ -1,7 +1,8 @@
 //! `mailrook import`: adds the mail in a Maildir or in mbox files to an account.
 //!
 //! The store recognises a message by its UID and content, or by its origin, so a repeated run adds
-//! only what is missing and keeps no state of its own.
+//! only new mail and keeps no state of its own. A folder remembers the origins of messages that the
+//! user has since deleted or moved.
 
 mod account_data;
 mod batches;
@@ -14,8 +15,10 @@ use clap::Args;
 use mailrook_admin_api::{AdminClient, AdminRequest};
 use mailrook_admin_cli::{CliError, Context, ambiguous_from_parser};
 use mailrook_migrate_formats::{Problem, Source, mbox::AmbiguousFrom};
-use mailrook_migrate_mailbox::{AccountDraft, AccountMail, FolderList, MailError};
-use mailrook_types::{Address, MailboxName, Uid};
+use mailrook_migrate_mailbox::{
+    AccountDraft, AccountMail, FolderList, MailError, MessageOrigin, UidChoice,
+};
+use mailrook_types::{Address, Feature, MailboxName, Uid};
 
 use self::{folder::FolderImport, names::Names, shares::Grantees};
 use crate::{
@@ -29,7 +32,7 @@ use crate::{
     after_help = "Examples:\n  mailrook import alice@example.org --from maildir:/home/alice/Maildir --dry-run\n  \
      mailrook import alice@example.org --from mbox:/var/mail/alice\n  \
      mailrook import alice@example.org --from mbox:old.mbox.gz --into-mailbox Archive/2015\n\n\
-     Keeps UIDs, flags, keywords and dates, and changes no file. A second run adds only what is missing.\n\
+     Keeps UIDs, flags, keywords and dates, and changes no file. A second run adds only new mail.\n\
      Exits with status 1 if any mail was not imported, and lists that mail."
 )]
 pub struct ImportArguments {
@@ -67,6 +70,8 @@ struct Import<'a> {
     before: FolderList,
     names: Names,
     grantees: Grantees,
+    /// Feature level of the cluster when the import began.
+    feature_level: u32,
     report: &'a mut Report,
 }
 
@@ -103,6 +108,7 @@ async fn import(
 ) -> Result<(), MailError> {
     let mail = AccountMail::connect(client.clone(), arguments.address.clone());
     let before = mail.folders().await?;
+    let feature_level = read_feature_level(&client).await?;
     let names = Names::new(arguments.into.clone(), mail.layout().await?, &before);
     let targets = names.map_folders(&source, report);
     let subscriptions = names.map_subscriptions(&source, &targets);
@@ -111,7 +117,8 @@ async fn import(
         true => Some(Box::pin(dry_run::draft(&client, &arguments.address, &before)).await?),
         false => None,
     };
-    let mut import = Import { arguments, client, mail, draft, before, names, grantees, report };
+    let mut import =
+        Import { arguments, client, mail, draft, before, names, grantees, feature_level, report };
     source.problems.into_iter().for_each(|problem| import.report.fail(problem));
 
     let mut folders: Vec<_> = source.folders.into_iter().zip(targets).collect();
@@ -135,7 +142,26 @@ async fn import(
     }
 }
 
+async fn read_feature_level(client: &AdminClient) -> Result<u32, MailError> {
+    let status = client.send(AdminRequest::status()).await?;
+    // Assuming a lower level would bring deleted mail back.
+    let unknown = || MailError::Unavailable("the account directory is unreachable".to_owned());
+    status.upgrade.as_ref().map(|upgrade| upgrade.feature_level).ok_or_else(unknown)
+}
+
 impl Import<'_> {
+    /// Returns the rule by which a message gets its UID. Below [`Feature::ImportOnce`], the rule adds
+    /// a deleted or moved message again.
+    fn uid_choice(&self, wanted: Option<Uid>, origin: MessageOrigin) -> UidChoice {
+        match wanted {
+            _ if self.feature_level >= Feature::ImportOnce.level() => {
+                UidChoice::Once(wanted, origin)
+            }
+            Some(uid) => UidChoice::Prefer(uid, origin),
+            None => UidChoice::New(origin),
+        }
+    }
+
     /// Trains the spam filter. A failure is only a warning, because it loses no mail.
     async fn train_filter(&mut self) {
         let user = &self.arguments.address;

@@ -48,6 +48,6 @@ pub(crate) struct UidlRecord {
     pub uidl: Uidl,
 }
 
-/// New UID that a mailbox assigned to an adopted message.
+/// UID that a mailbox gave to the adopted message with an origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OriginRecord(pub Uid);

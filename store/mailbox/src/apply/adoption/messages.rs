@@ -64,6 +64,7 @@ fn add_batch(
         uid_next: mailbox.record.uid_next,
         added: BTreeMap::new(),
         origins: BTreeMap::new(),
+        has_new_uids: false,
     };
     let mut outcomes = Vec::with_capacity(choices.len());
     for (new, choice) in batch.messages.iter().zip(choices) {
@@ -74,7 +75,8 @@ fn add_batch(
         message_size(&new.body, &new.prefix)?;
         body::require_body(account.view, account.now, &new.body)?;
     }
-    let dropped_keywords = plan.write(account, &mut mailbox)?;
+    let dropped_keywords = plan.write_messages(account, &mut mailbox)?;
+    plan.write_origins(account, mailbox.id)?;
     mailbox.commit(account);
     Ok(AdoptionReply::Added(AdoptedMessages { outcomes, dropped_keywords }))
 }
@@ -85,8 +87,10 @@ struct UidPlan<'a> {
     is_migration: bool,
     uid_next: u32,
     added: BTreeMap<Uid, &'a NewMessage>,
-    /// Origins of the messages that get new UIDs.
+    /// Origins to record.
     origins: BTreeMap<MessageOrigin, Uid>,
+    /// True if a message gets a UID that it did not have in its source.
+    has_new_uids: bool,
 }
 
 impl<'a> UidPlan<'a> {
@@ -101,9 +105,15 @@ impl<'a> UidPlan<'a> {
             UidChoice::Keep(uid) => (Some(uid), None),
             UidChoice::Prefer(uid, origin) => (Some(uid), Some(origin)),
             UidChoice::New(origin) => (None, Some(origin)),
+            UidChoice::Once(wanted, origin) => {
+                return self.place_once(account, mailbox, new, wanted, origin);
+            }
         };
         if let Some(origin) = origin
             && let Some(uid) = self.find_origin(account, mailbox, origin)?
+            && (self.is_migration
+                || self.origins.contains_key(&origin)
+                || exists(account, mailbox, uid)?)
         {
             return Ok(AdoptionOutcome::Present(uid));
         }
@@ -112,14 +122,40 @@ impl<'a> UidPlan<'a> {
         {
             return Ok(outcome);
         }
-        let own = Uid::new(self.uid_next.max(mailbox.record.first_own_uid()));
-        let (Some(origin), Some(uid)) = (origin, own.filter(|uid| *uid < Uid::MAX)) else {
-            return Ok(AdoptionOutcome::UidUnavailable);
-        };
-        self.origins.insert(origin, uid);
-        Ok(self.assign(uid, new))
+        Ok(match origin {
+            Some(origin) => self.assign_new_uid(mailbox, new, origin),
+            None => AdoptionOutcome::UidUnavailable,
+        })
     }
 
+    /// Places a message by the rules of [`UidChoice::Once`].
+    fn place_once(
+        &mut self,
+        account: &AccountEdit<'_>,
+        mailbox: &MailboxEdit,
+        new: &'a NewMessage,
+        wanted: Option<Uid>,
+        origin: MessageOrigin,
+    ) -> Result<AdoptionOutcome, KvError> {
+        if let Some(known) = self.find_origin(account, mailbox, origin)? {
+            // Identical messages swap origins when the source loses one. The UID tells them apart,
+            // so that the caller gives each its own UIDL.
+            let uid = match wanted {
+                Some(uid) if uid != known && is_stored(account, mailbox, new, uid)? => uid,
+                _ => known,
+            };
+            return Ok(AdoptionOutcome::Present(uid));
+        }
+        if let Some(uid) = wanted
+            && let Some(outcome) = self.keep_uid(account, mailbox, new, uid)?
+        {
+            self.origins.insert(origin, uid);
+            return Ok(outcome);
+        }
+        Ok(self.assign_new_uid(mailbox, new, origin))
+    }
+
+    /// Returns the UID that is recorded for an origin, even if its message has been expunged.
     fn find_origin(
         &self,
         account: &AccountEdit<'_>,
@@ -133,7 +169,7 @@ impl<'a> UidPlan<'a> {
             return Ok(None);
         };
         let OriginRecord(uid) = OriginRecord::decode(&stored)?;
-        Ok((self.is_migration || exists(account, mailbox, uid)?).then_some(uid))
+        Ok(Some(uid))
     }
 
     /// Assigns a message its original UID; `None` if that UID is unavailable.
@@ -150,10 +186,8 @@ impl<'a> UidPlan<'a> {
         }
         if uid.get() < self.uid_next {
             // An expunged message keeps its index entry until it is purged.
-            if let Some(stored) = account.get(&key::index(account.id, mailbox.id, uid.get()))? {
-                let is_present = exists(account, mailbox, uid)?
-                    && is_same(account, &IndexRecord::decode(&stored)?, new)?;
-                return Ok(is_present.then_some(present));
+            if account.get(&key::index(account.id, mailbox.id, uid.get()))?.is_some() {
+                return Ok(is_stored(account, mailbox, new, uid)?.then_some(present));
             }
             // Clients never look for a message below a UID that they know (RFC 9051 §2.3.1.1).
             if !account.record.adoption.is_exclusive() {
@@ -164,6 +198,21 @@ impl<'a> UidPlan<'a> {
         Ok((uid < Uid::MAX).then(|| self.assign(uid, new)))
     }
 
+    fn assign_new_uid(
+        &mut self,
+        mailbox: &MailboxEdit,
+        new: &'a NewMessage,
+        origin: MessageOrigin,
+    ) -> AdoptionOutcome {
+        let own = Uid::new(self.uid_next.max(mailbox.record.first_own_uid()));
+        let Some(uid) = own.filter(|uid| *uid < Uid::MAX) else {
+            return AdoptionOutcome::UidUnavailable;
+        };
+        self.origins.insert(origin, uid);
+        self.has_new_uids = true;
+        self.assign(uid, new)
+    }
+
     fn assign(&mut self, uid: Uid, new: &'a NewMessage) -> AdoptionOutcome {
         self.uid_next = self.uid_next.max(uid.get() + 1);
         self.added.insert(uid, new);
@@ -171,8 +220,8 @@ impl<'a> UidPlan<'a> {
     }
 
     /// Adds the messages. Returns the keywords that did not fit.
-    fn write(
-        self,
+    fn write_messages(
+        &self,
         account: &mut AccountEdit<'_>,
         mailbox: &mut MailboxEdit,
     ) -> HandlerResult<Vec<Keyword>> {
@@ -182,7 +231,7 @@ impl<'a> UidPlan<'a> {
             return Ok(dropped);
         };
         let mut entries = Vec::with_capacity(self.added.len());
-        for (uid, new) in self.added {
+        for (uid, new) in &self.added {
             let keywords = keywords_that_fit(account, mailbox, &new.flags)?;
             if keywords.len() < new.flags.keywords.len() {
                 note_dropped(&new.flags, &mailbox.keywords(account)?.0, &mut dropped);
@@ -208,20 +257,37 @@ impl<'a> UidPlan<'a> {
             mailbox.forget_history(account)?;
         }
         if let Some(adoption) = &mut mailbox.record.adoption {
-            adoption.is_mirror &= self.origins.is_empty();
+            adoption.is_mirror &= !self.has_new_uids;
         }
+        Ok(dropped)
+    }
+
+    fn write_origins(self, account: &mut AccountEdit<'_>, id: MailboxId) -> Result<(), KvError> {
         for (origin, uid) in self.origins {
-            let key = key::origin(account.id, mailbox.id, origin);
+            let key = key::origin(account.id, id, origin);
             let stored = account.get(&key)?;
             account.put(key, stored.as_deref(), OriginRecord(uid).encode());
         }
-        Ok(dropped)
+        Ok(())
     }
 }
 
 fn exists(account: &AccountEdit<'_>, mailbox: &MailboxEdit, uid: Uid) -> Result<bool, KvError> {
     let uids = UidSet::from_range(uid..=uid);
     Ok(!uid_set(&mailbox.source(account).existing(Some(&uids))?).is_empty())
+}
+
+/// True if the mailbox has the message being adopted under this UID.
+fn is_stored(
+    account: &AccountEdit<'_>,
+    mailbox: &MailboxEdit,
+    new: &NewMessage,
+    uid: Uid,
+) -> Result<bool, KvError> {
+    let Some(stored) = account.get(&key::index(account.id, mailbox.id, uid.get()))? else {
+        return Ok(false);
+    };
+    Ok(exists(account, mailbox, uid)? && is_same(account, &IndexRecord::decode(&stored)?, new)?)
 }
 
 /// True if a stored message is the same as the message being adopted. An export prepends the

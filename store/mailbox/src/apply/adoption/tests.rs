@@ -1,8 +1,8 @@
 //! Tests of adopted mail and of the fence.
 
 use mailrook_types::{
-    AccountId, Flags, Keyword, MailboxId, ModSeq, Rights, SpecialUse, SystemFlags, Timestamp, Uid,
-    UidValidity,
+    AccountId, Feature, Flags, Keyword, MailboxId, ModSeq, Rights, SpecialUse, SystemFlags,
+    Timestamp, Uid, UidValidity,
 };
 
 use crate::{
@@ -112,6 +112,10 @@ fn keep(number: u8) -> (UidChoice, u8) {
 
 fn prefer(number: u8) -> (UidChoice, u8) {
     (UidChoice::Prefer(uid(number.into()), origin(number)), number)
+}
+
+fn once(number: u8) -> (UidChoice, u8) {
+    (UidChoice::Once(Some(uid(number.into())), origin(number)), number)
 }
 
 fn ask(world: &World, query: AdoptionQuery) -> AdoptionAnswer {
@@ -252,6 +256,81 @@ fn identical_messages_arrive_once_each_and_only_an_import_brings_them_back() {
     assert_eq!(add(&mut world, (IMPORT, INBOX), &twins), "+4 =3");
     let query = AdoptionQuery::Origins(INBOX, vec![origin(1), origin(3)]);
     assert_eq!(ask(&world, query), AdoptionAnswer::Origins(vec![Some(uid(4)), None]));
+}
+
+#[test]
+fn once_does_not_add_an_expunged_message_again() {
+    let mut world = World::new();
+    open(&mut world, IMPORT, THE_INBOX, (77, 50));
+    let (to, unnumbered) = ((IMPORT, INBOX), (UidChoice::Once(None, origin(1)), 1));
+    assert_eq!(add(&mut world, to, &[once(3), once(3), once(7), unnumbered]), "+3 =3 +7 +50");
+    adopt(&mut world, IMPORT, AdoptionChange::Expunge(INBOX, set("3,50"))).unwrap();
+    world.apply(&ShardCommand::Tick);
+    assert_eq!(add(&mut world, to, &[once(3), once(7), unnumbered]), "=3 =7 =50");
+    // The source has since given the unnumbered message a UID.
+    assert_eq!(add(&mut world, to, &[(UidChoice::Once(Some(uid(60)), origin(1)), 1)]), "=50");
+    assert_eq!(world.uids(INBOX), "7");
+}
+
+#[test]
+fn once_adds_another_message_with_a_used_or_skipped_uid() {
+    let mut world = World::new();
+    open(&mut world, IMPORT, THE_INBOX, (77, 50));
+    let to = (IMPORT, INBOX);
+    add(&mut world, to, &[once(3), once(7)]);
+    adopt(&mut world, IMPORT, AdoptionChange::Expunge(INBOX, set("3"))).unwrap();
+    let other = |wanted, number| (UidChoice::Once(Some(uid(wanted)), origin(number)), number);
+    assert_eq!(add(&mut world, to, &[other(3, 1), once(5), other(7, 2)]), "+50 +51 +52");
+}
+
+#[test]
+fn once_records_the_origin_of_a_message_that_is_present_under_its_uid() {
+    let mut world = World::new();
+    open(&mut world, IMPORT, THE_INBOX, (77, 50));
+    let to = (IMPORT, INBOX);
+    assert_eq!(add(&mut world, to, &[prefer(3)]), "+3");
+    assert_eq!(add(&mut world, to, &[once(3)]), "=3");
+    adopt(&mut world, IMPORT, AdoptionChange::Expunge(INBOX, set("3"))).unwrap();
+    assert_eq!(add(&mut world, to, &[once(3)]), "=3");
+    assert_eq!(add(&mut world, to, &[prefer(3)]), "+50");
+}
+
+#[test]
+fn once_tells_identical_messages_apart_by_their_uids() {
+    let mut world = World::new();
+    open(&mut world, IMPORT, THE_INBOX, (77, 50));
+    let twin = |wanted, number| (UidChoice::Once(Some(uid(wanted)), origin(number)), 9);
+    assert_eq!(add(&mut world, (IMPORT, INBOX), &[twin(3, 1), twin(5, 2)]), "+3 +5");
+    assert_eq!(add(&mut world, (IMPORT, INBOX), &[twin(5, 1)]), "=5");
+}
+
+#[test]
+fn once_leaves_a_mailbox_a_mirror_until_it_assigns_a_new_uid() {
+    for (wanted, is_mirror) in [(Some(uid(3)), true), (None, false)] {
+        let mut world = World::new();
+        open(&mut world, IMPORT, THE_INBOX, (77, 50));
+        add(&mut world, (IMPORT, INBOX), &[(UidChoice::Once(wanted, origin(3)), 3)]);
+        claim(&mut world, 1, true).unwrap();
+        assert_eq!(open(&mut world, WORKER, THE_INBOX, (77, 50)), (INBOX, is_mirror));
+    }
+}
+
+#[test]
+fn once_keeps_its_encoding_and_needs_its_feature() {
+    let from = MessageOrigin([8; 16]);
+    let choice = UidChoice::Once(Some(uid(4)), from);
+    assert_eq!(mailrook_kv::encode(&choice), [&[3, 1, 4][..], &from.0].concat());
+    for (last, feature) in [(UidChoice::New(from), Feature::Base), (choice, Feature::ImportOnce)] {
+        let change = AdoptionChange::AddMessages {
+            messages: ReplacementMessage::Carried(AppendBatch {
+                mailbox: MailboxRef::Id(INBOX),
+                messages: Vec::new(),
+            }),
+            uid_validity: UidValidity::MIN,
+            uids: vec![UidChoice::Prefer(uid(3), from), last],
+        };
+        assert_eq!(change.required_feature(), feature);
+    }
 }
 
 #[test]
