@@ -10,7 +10,7 @@ use mailrook_mailbox::{
     QuotaLimit, shard_command,
 };
 use mailrook_meta::{AccountRecord, meta_query};
-use mailrook_store_api::{StoreError, default_mailboxes};
+use mailrook_store_api::{AccountDirectory, StoreError, default_mailboxes};
 use mailrook_types::{AccountId, Domain, ShardId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -80,6 +80,20 @@ impl AccountPlacementCache {
     }
 }
 
+/// Returns the operation that creates an account on a shard, with its quota and retention.
+///
+/// # Errors
+/// Fails if the directory is unreachable.
+pub async fn account_creation(
+    directory: &dyn AccountDirectory,
+    record: &AccountRecord,
+) -> Result<AccountAdminOperation, StoreError> {
+    let policy = RetentionPolicy::read(directory, record).await?;
+    let quota = effective_limit(directory, record).await?;
+    let retention = policy.retention(&Default::default());
+    Ok(AccountAdminOperation::create(default_mailboxes(), quota, retention))
+}
+
 impl StoreClient {
     /// Caches an account's shard, and moves the account's change subscription to that shard.
     pub(crate) fn cache_shard(&self, account: AccountId, shard: ShardId) {
@@ -118,12 +132,7 @@ impl StoreClient {
     /// completes it. Returns false if the shard reports that the account was removed after `record`
     /// was read.
     pub(crate) async fn create_on_shard(&self, record: &AccountRecord) -> Result<bool, StoreError> {
-        let policy = RetentionPolicy::read(self, record).await?;
-        let change = AccountAdminOperation::create(
-            default_mailboxes(),
-            effective_limit(self, record).await?,
-            policy.retention(&Default::default()),
-        );
+        let change = account_creation(self, record).await?;
         match self.change_whole(record.id, record.shard, change).await? {
             Ok(_) => {
                 self.cache_shard(record.id, record.shard);
@@ -245,16 +254,17 @@ impl StoreClient {
     /// true if the account now exists.
     async fn create_missing_account(&self, record: &AccountRecord) -> Result<bool, StoreError> {
         // An account that has moved existed before, so its shard has lost it. Creating an empty
-        // account would hide the loss of its mail.
+        // account would hide the copy that another shard may have.
         if self.has_moved(record.id).await? {
             let text = "the account has moved, but is missing from its new shard";
             tracing::error!(account = record.id.0, shard = %record.shard, "{text}");
+            self.recover_unrecorded_move(record.id, record.shard).await;
             return Err(StoreError::Unavailable(text.to_owned()));
         }
         self.create_on_shard(record).await
     }
 
-    async fn has_moved(&self, account: AccountId) -> Result<bool, StoreError> {
+    pub(crate) async fn has_moved(&self, account: AccountId) -> Result<bool, StoreError> {
         let call = meta_query::last_account_move(account);
         let (moved, _) = self.inner.groups.read_meta(&call).await?;
         Ok(moved)

@@ -50,6 +50,7 @@ mod watches;
 mod wire;
 
 pub use account_load::{AccountLoad, LOAD_HALF_LIFE};
+pub use account_placement::account_creation;
 pub use cached_directory::CachedDirectory;
 pub use client::{StoreClient, StoreClientOptions, state_machine_factory};
 pub use group_routes::{KnownPeers, LocalReplicas, StoreClientDependencies};

@@ -14,10 +14,6 @@ use crate::{StoreClient, stalled_calls::MovedAccountStallTracker};
 /// maximum bounds the delay in noticing that the move has finished.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(20));
 
-/// Timeout of the search for an account whose move is not recorded in the directory. The search
-/// runs after a call has timed out waiting for the move.
-const UNRECORDED_MOVE_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// Backoff state of one call that waits for a move.
 pub(crate) struct MoveWait {
     deadline: Instant,
@@ -67,9 +63,7 @@ impl StoreClient {
         loop {
             if let Err(error) = move_wait.wait("the account is").await {
                 if let Some(shard) = asked {
-                    let look = self.recover_unrecorded_move(account, shard);
-                    // The caller has waited long enough: a later call searches again.
-                    let _ = tokio::time::timeout(UNRECORDED_MOVE_TIMEOUT, look).await;
+                    self.recover_unrecorded_move(account, shard).await;
                 }
                 return Err(error);
             }

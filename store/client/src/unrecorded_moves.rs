@@ -1,28 +1,38 @@
-//! Recovery of accounts whose moves are missing from a recovered directory.
+//! Recovery of accounts that are not on the shard that the directory names.
 //!
-//! If the directory was recovered from a replica older than the move, it points to the wrong shard.
-//! That shard refuses requests and reports a move that the directory does not know. A client that
-//! times out waiting finds the shard that serves the account, and requests a move there. The mover
-//! finds the account already in place, and corrects the directory.
+//! The directory or that shard was recovered from a replica older than a move. A client that finds
+//! the account missing, or times out waiting for it, looks for the shard that has it, and requests
+//! a move there. The mover puts the newest copy into service, and corrects the directory.
+
+use std::time::Duration;
 
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
-use mailrook_meta::{AccountMove, meta_command, meta_query};
+use mailrook_meta::{AccountMove, AccountMoveState, meta_command, meta_query};
 use mailrook_store_api::{DirectoryCalls, StoreError};
 use mailrook_types::{AccountId, ShardId};
 
 use crate::StoreClient;
 
+/// Timeout of the search for an account.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl StoreClient {
-    /// Requests a move that corrects the directory, if the directory has no record of the move that
-    /// took the account off `shard`.
+    /// Requests a move that repairs the account, if `shard` should serve it and no move explains why
+    /// it does not.
     pub(crate) async fn recover_unrecorded_move(&self, account: AccountId, shard: ShardId) {
-        match self.request_recovery_move(account, shard).await {
+        // Boxed, because few calls need it.
+        let search = Box::pin(self.request_recovery_move(account, shard));
+        // The caller has waited long enough: a later call searches again.
+        let Ok(outcome) = tokio::time::timeout(SEARCH_TIMEOUT, search).await else {
+            return;
+        };
+        match outcome {
             Ok(None) => {}
             Ok(Some(to)) => tracing::error!(
                 account = account.0,
                 from = %shard,
                 %to,
-                "the account is not on the shard that the directory names, and no move is recorded; requesting a move to find it"
+                "the account is not on the shard that the directory names, and no move is under way; requesting a move to find it"
             ),
             Err(error) => {
                 tracing::warn!(account = account.0, %error, "cannot find a moved account");
@@ -42,12 +52,17 @@ impl StoreClient {
         let record = groups.read_meta(&call).await?;
         let is_there = record.is_some_and(|record| record.shard == shard);
         let progress = self.progress(account, shard).await?;
-        let progress = progress.filter(|progress| !progress.stage.is_served());
-        let (Some(progress), true) = (progress, is_there) else {
-            return Ok(None);
+        let is_stranded = match progress {
+            Some(progress) if progress.stage.is_served() => false,
+            Some(progress) => {
+                !is_under_way(self.move_by_id(progress.token.move_id).await?.as_ref())
+            }
+            // Every move leaves a record on its target.
+            None => self.has_moved(account).await?,
         };
-        if is_under_way(last.as_deref())
-            || is_under_way(self.move_by_id(progress.token.move_id).await?.as_ref())
+        if !is_there
+            || !is_stranded
+            || is_under_way(last.as_deref())
             || self.last_move(account).await? != last
         {
             return Ok(None);
@@ -114,6 +129,10 @@ impl StoreClient {
     }
 }
 
+/// True if the move may keep the account offline on its shard, or will soon check that shard.
 fn is_under_way(of: Option<&AccountMove>) -> bool {
-    of.is_some_and(|of| !of.state.is_over())
+    of.is_some_and(|of| match of.state {
+        AccountMoveState::Moved => !of.copy_progress.is_open_at_target,
+        _ => !of.state.is_over(),
+    })
 }

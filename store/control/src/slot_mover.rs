@@ -170,23 +170,22 @@ impl SlotMover {
     }
 
     async fn execute_move(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
-        if !moved.finished {
-            self.shard_step(moved.to, moved, SlotMoveStep::Begin).await?;
-            let fenced = Instant::now();
-            self.shard_step(moved.from, moved, SlotMoveStep::Fence).await?;
-            self.copy(moved).await?;
-            self.shard_step(moved.to, moved, SlotMoveStep::Open).await?;
-            let finish = meta_command::finish_slot_move(moved.id);
-            self.meta_step(finish).await?;
-            tracing::debug!(
-                id = moved.id,
-                from = %moved.from,
-                to = %moved.to,
-                slots = moved.slots.len(),
-                fenced_ms = fenced.elapsed().as_millis(),
-                "moved slots to another shard"
-            );
-        }
+        // Even a finished move reruns all steps, because a recovered shard may have lost them.
+        self.shard_step(moved.to, moved, SlotMoveStep::Begin).await?;
+        let fenced = Instant::now();
+        self.shard_step(moved.from, moved, SlotMoveStep::Fence).await?;
+        self.copy(moved).await?;
+        self.shard_step(moved.to, moved, SlotMoveStep::Open).await?;
+        let finish = meta_command::finish_slot_move(moved.id);
+        self.meta_step(finish).await?;
+        tracing::debug!(
+            id = moved.id,
+            from = %moved.from,
+            to = %moved.to,
+            slots = moved.slots.len(),
+            fenced_ms = fenced.elapsed().as_millis(),
+            "moved slots to another shard"
+        );
         self.shard_step(moved.from, moved, SlotMoveStep::Drop).await?;
         let forget = meta_command::forget_slot_move(moved.id);
         Ok(self.meta_step(forget).await?)
@@ -199,8 +198,9 @@ impl SlotMover {
         loop {
             let query = shard_query::slot_entries(Some(moved.id), moved.slots.clone(), after);
             let Ok((entries, complete)) = self.shards.read_shard(moved.from, query).await? else {
-                let slot = moved.slots.first().copied().unwrap_or_default();
-                return Err(SlotMoveInterruption::TakenOver(CommandRefusal::SlotNotHere(slot)));
+                // The source has dropped the entries, so the target had opened the slots. If a
+                // recovery has undone that, it opens them with the entries that it has.
+                return Ok(());
             };
             let last = entries.last();
             after = last.map(|last| (slot_of_entry(last), last.table, last.key.clone()));

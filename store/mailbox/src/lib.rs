@@ -60,6 +60,7 @@ mod uid_bitmap;
 mod uid_reuse;
 mod work_estimate;
 
+pub use apply::empty_account::EmptyAccount;
 pub use body::load_body_range;
 pub use check::check_invariants;
 pub use chunk_condition::{ChunkCondition, inspect_chunk};

@@ -1,7 +1,9 @@
 //! Executes one claimed account move: copy, cutover to the target shard, and cleanup.
 
 mod body_reader;
+mod committed_move;
 mod copy;
+mod lost_data;
 mod rolled_back_source;
 mod unrecorded_moves;
 
@@ -157,7 +159,7 @@ impl<'m> ActiveMove<'m> {
         if self.is_source_rolled_back().await? {
             return Err(MoveInterruption::Abandon(self.rollback_cause()));
         }
-        let first = match self.progress(self.account_move.from).await? {
+        let first = match self.account_state(self.account_move.from).await? {
             Some(AccountMoveProgress { token: by, stage })
                 if by.move_id == self.fencing_token.move_id =>
             {
@@ -168,16 +170,21 @@ impl<'m> ActiveMove<'m> {
                         return Ok(None);
                     }
                     // Clients are blocked, and the amount left to copy is unknown.
-                    _ => return Err(lost_while_fenced()),
+                    AccountMoveStage::Fenced(_) | AccountMoveStage::Served => {
+                        return Err(lost_while_fenced());
+                    }
+                    _ => return self.adopt_current_shard().await.map(|()| None),
                 }
             }
-            Some(progress) if self.is_from_unrecorded_move(&progress) => {
-                match self.resume_after_unrecorded_move(progress.stage).await? {
-                    true => 1,
-                    false => return Ok(None),
-                }
+            Some(progress) if progress.token.move_id > self.fencing_token.move_id => {
+                return Err(MoveInterruption::Superseded);
             }
-            _ => 1,
+            Some(progress) if progress.stage.is_served() => 1,
+            // The source refuses the first round.
+            None if !self.was_created().await? => 1,
+            // The directory starts a move only after the previous one has finished, so either it or
+            // the source has lost a part of its log.
+            _ => return self.adopt_current_shard().await.map(|()| None),
         };
         self.run_step_to_end(self.account_move.to, account_move_step::begin()).await?;
         self.start_round(first, 1).await?;
@@ -336,19 +343,9 @@ impl<'m> ActiveMove<'m> {
         }
         match &self.account_move.state {
             AccountMoveState::Moved => {
-                if !self.copy_progress.is_open_at_target {
-                    ignore_superseded(
-                        self.shard_step(self.account_move.to, account_move_step::open()).await,
-                    )?;
-                    self.copy_progress.is_open_at_target = true;
-                    self.save_progress().await?;
-                }
-                if !self.mover.is_due(&self.account_move, self.mover.meta_log_time().await?) {
+                if !self.finish_cutover().await? {
                     return Ok(());
                 }
-                ignore_superseded(
-                    self.run_step_to_end(self.account_move.from, account_move_step::drop()).await,
-                )?;
             }
             // The stages stay as they are, so that the next move finds the conflict too.
             AccountMoveState::Abandoned(_) if keeps_both => {
@@ -373,44 +370,39 @@ impl<'m> ActiveMove<'m> {
 
     /// Brings the account back online on its source shard, and deletes the copied data from the
     /// target.
-    async fn restore_to_source(&self) -> Result<(), MoveInterruption> {
-        if let Some(progress) = self.progress(self.account_move.from).await?
-            && self.is_from_unrecorded_move(&progress)
-        {
-            return self.abandon_after_unrecorded_move(progress.stage).await;
+    async fn restore_to_source(&mut self) -> Result<(), MoveInterruption> {
+        let (from, to) = (self.account_move.from, self.account_move.to);
+        if !self.can_serve_at_source().await? {
+            return self.abandon_without_source().await;
         }
         // Handle the source shard first, because clients are waiting for it. A deleted account is
         // not restored.
-        match self
-            .run_step_to_end(self.account_move.from, account_move_step::return_to_service())
-            .await
-        {
-            Ok(()) | Err(MoveInterruption::Superseded | MoveInterruption::Refused(_)) => {}
-            failed => return failed,
-        }
-        ignore_superseded(
-            self.run_step_to_end(self.account_move.to, account_move_step::discard()).await,
-        )
+        ignore_refusal(self.run_step_to_end(from, account_move_step::return_to_service()).await)?;
+        // A recovered target refuses if it has a copy that it served, which is then kept.
+        ignore_refusal(self.run_step_to_end(to, account_move_step::discard()).await)
     }
 
     /// Resolves an abandoned move whose commit may have been lost in a quorum recovery of the meta
     /// group. A delayed `Open` from an earlier mover could still bring the account online on the
     /// target shard, and thus on both shards. So the target is first told to discard its data. If
-    /// it refuses because the account is online there, the move is committed.
+    /// it refuses because the account is online there, the move is committed. The target keeps its
+    /// data unless the source has the same.
     async fn resolve_doubt(&mut self) -> Result<(), MoveInterruption> {
-        match self.shard_step(self.account_move.to, account_move_step::discard()).await {
-            Ok(_) | Err(MoveInterruption::Superseded) => Ok(()),
-            Err(MoveInterruption::Refused(_)) if self.is_served_at_target().await? => {
-                tracing::error!(
-                    id = self.account_move.id,
-                    account = self.account().0,
-                    "found the account on its target shard: the recovered directory had no record \
-                     that the move was committed"
-                );
-                self.commit(true).await
-            }
-            Err(stopped) => Err(stopped),
+        let source = self.progress(self.account_move.from).await?;
+        if source.is_some_and(|progress| self.is_own_fence(progress)) {
+            let discard = account_move_step::discard();
+            ignore_refusal(self.shard_step(self.account_move.to, discard).await)?;
         }
+        if !self.is_served_at_target().await? {
+            return Ok(());
+        }
+        tracing::error!(
+            id = self.account_move.id,
+            account = self.account().0,
+            "found the account on its target shard: the recovered directory had no record that \
+             the move was committed"
+        );
+        self.commit(true).await
     }
 
     async fn abandon(&mut self, cause: &str) -> Result<(), StoreError> {
@@ -568,6 +560,14 @@ impl<'m> ActiveMove<'m> {
 fn ignore_superseded<T>(result: Result<T, MoveInterruption>) -> Result<(), MoveInterruption> {
     match result {
         Ok(_) | Err(MoveInterruption::Superseded) => Ok(()),
+        Err(stopped) => Err(stopped),
+    }
+}
+
+/// Treats a step as successful if the shard's stage does not allow it.
+fn ignore_refusal<T>(result: Result<T, MoveInterruption>) -> Result<(), MoveInterruption> {
+    match result {
+        Ok(_) | Err(MoveInterruption::Superseded | MoveInterruption::Refused(_)) => Ok(()),
         Err(stopped) => Err(stopped),
     }
 }

@@ -15,6 +15,7 @@ mod create_mailbox;
 mod default_uses;
 mod delete_mailbox;
 mod deliver;
+pub(crate) mod empty_account;
 mod expunge;
 mod index_emails;
 mod maildrop;

@@ -8,17 +8,24 @@ use mailrook_types::ShardId;
 use super::{ActiveMove, MoveInterruption};
 
 impl ActiveMove<'_> {
-    /// True if the target has completed a move for which the source is still copying.
+    /// True if the target has completed a move for which the source has no fence.
     pub(super) async fn is_source_rolled_back(&self) -> Result<bool, MoveInterruption> {
-        let source = self.progress(self.account_move.from).await?;
-        let Some(copying) = source.filter(|of| matches!(of.stage, AccountMoveStage::Copying(_)))
-        else {
+        let Some(source) = self.account_state(self.account_move.from).await? else {
             return Ok(false);
         };
-        let completed = self.completed_move(self.account_move.to).await?;
+        let own = self.fencing_token.move_id;
+        let unfenced_move = match source.stage {
+            AccountMoveStage::Copying(_) => source.token.move_id,
+            AccountMoveStage::Served if source.token.move_id < own => own,
+            _ => return Ok(false),
+        };
+        let target = self.progress(self.account_move.to).await?;
+        let is_completed = target.is_some_and(|of| {
+            matches!(of.stage, AccountMoveStage::Complete | AccountMoveStage::Served)
+                && [unfenced_move, own].contains(&of.token.move_id)
+        });
         // An earlier mover may have fenced the account between the two reads.
-        Ok(completed == Some(copying.token.move_id)
-            && self.progress(self.account_move.from).await? == source)
+        Ok(is_completed && self.account_state(self.account_move.from).await? == Some(source))
     }
 
     pub(super) fn rollback_cause(&self) -> String {
@@ -47,7 +54,10 @@ impl ActiveMove<'_> {
     }
 
     /// ID of the move whose complete copy is offline on `shard`.
-    async fn completed_move(&self, shard: ShardId) -> Result<Option<u64>, MoveInterruption> {
+    pub(super) async fn completed_move(
+        &self,
+        shard: ShardId,
+    ) -> Result<Option<u64>, MoveInterruption> {
         let progress = self.progress(shard).await?;
         let complete = progress.filter(|of| of.stage == AccountMoveStage::Complete);
         Ok(complete.map(|of| of.token.move_id))

@@ -1,24 +1,32 @@
-//! Repairs accounts after *unrecorded moves*: moves whose records were lost in a quorum recovery of
-//! the directory.
+//! Repairs an account that is not served by the shard that the directory names.
 //!
-//! If the directory was recovered from a replica that predates a move, it points to the wrong
-//! shard, which no longer serves the account. The account's next move detects this, queries all
-//! shards, and corrects the directory without copying anything. Store clients request such a move
-//! automatically (`unrecorded_moves.rs` in `mailrook-store-client`).
+//! A recovery can leave the directory and each shard at any earlier position: the directory may
+//! have lost moves (*unrecorded moves*), and a shard the steps of recorded ones. The account's next
+//! move detects this, queries all shards, puts the newest full copy into service, and corrects the
+//! directory without copying anything. Movers and store clients request such a move automatically
+//! (`unrecorded_moves.rs` in `mailrook-store-client`).
 
 use mailrook_mailbox::{
     AccountMoveCommand, AccountMoveProgress, AccountMoveReply, AccountMoveStage, AccountMoveStep,
-    MoveFencingToken, account_move_step, shard_command,
+    MoveFencingToken, account_move_step, shard_command, shard_query,
 };
-use mailrook_meta::meta_query;
-use mailrook_store_api::DirectoryCalls;
+use mailrook_meta::{meta_command, meta_query};
+use mailrook_store_api::{DirectoryCalls, StoreError};
 use mailrook_store_client::ShardCalls;
 use mailrook_types::ShardId;
 
-use super::{ActiveMove, MoveInterruption};
+use super::{ActiveMove, MoveInterruption, ignore_refusal};
+
+/// State of an account on the shard where it was created, before its first move. Move IDs start at 1.
+const NEVER_MOVED: AccountMoveProgress = AccountMoveProgress {
+    token: MoveFencingToken { move_id: 0, takeover: 0 },
+    stage: AccountMoveStage::Served,
+};
 
 /// Returns the newest full copy of the account. Recovered shards can hold older ones at any stage.
-fn newest_copy(all: &[(ShardId, AccountMoveProgress)]) -> Option<(ShardId, AccountMoveProgress)> {
+pub(super) fn newest_copy(
+    all: &[(ShardId, AccountMoveProgress)],
+) -> Option<(ShardId, AccountMoveProgress)> {
     let rank = |stage: AccountMoveStage| match stage {
         AccountMoveStage::Served => 4_u8,
         AccountMoveStage::Copying(_) => 3,
@@ -31,74 +39,59 @@ fn newest_copy(all: &[(ShardId, AccountMoveProgress)]) -> Option<(ShardId, Accou
         .max_by_key(|(_, progress)| (progress.token.move_id, rank(progress.stage)))
 }
 
-fn ignore_refusal(result: Result<(), MoveInterruption>) -> Result<(), MoveInterruption> {
-    match result {
-        Ok(()) | Err(MoveInterruption::Superseded | MoveInterruption::Refused(_)) => Ok(()),
-        Err(stopped) => Err(stopped),
-    }
-}
-
 impl ActiveMove<'_> {
-    /// True if the shard is in the middle of an earlier move. The directory starts a move only
-    /// after the previous one has finished, so it must have lost its record of that move.
-    pub(super) fn is_from_unrecorded_move(&self, progress: &AccountMoveProgress) -> bool {
-        progress.token.move_id < self.fencing_token.move_id
-            && progress.stage != AccountMoveStage::Served
-    }
-
-    /// Resumes after an unrecorded move has left the account at `stage`. Returns true if the
-    /// account can now be copied normally.
-    pub(super) async fn resume_after_unrecorded_move(
-        &mut self,
-        stage: AccountMoveStage,
-    ) -> Result<bool, MoveInterruption> {
-        match stage.is_served() {
-            true => Ok(true),
-            false => self.adopt_current_shard().await.map(|()| false),
-        }
-    }
-
-    /// Commits the move if the target shard already has the account's latest data.
-    async fn adopt_current_shard(&mut self) -> Result<(), MoveInterruption> {
+    /// Puts the account's newest copy into service, and commits the move if the target has it.
+    /// Otherwise the move is abandoned.
+    pub(super) async fn adopt_current_shard(&mut self) -> Result<(), MoveInterruption> {
         self.roll_back_lost_cutover().await?;
-        match self.other_serving_shard().await? {
-            Some(shard) if shard == self.account_move.to => {
-                tracing::error!(
-                    id = self.account_move.id,
-                    account = self.account().0,
-                    %shard,
-                    "found the account on another shard: the recovered directory had no record of the move"
-                );
-                self.commit(true).await?;
-                // Any unrecorded move away from the target shard will never resume, so stop
-                // tracking changes for it.
-                self.run_step_to_end(self.account_move.to, account_move_step::return_to_service())
-                    .await
-            }
-            Some(shard) => Err(MoveInterruption::Abandon(format!(
-                "the account is on shard {shard}, after a move that the directory has no record \
-                 of; to update the directory, move it there"
-            ))),
-            None => Err(MoveInterruption::Abandon(
-                "the account was fenced by a move that the directory has no record of, and is now \
-                 available again"
-                    .to_owned(),
-            )),
+        let (from, to) = (self.account_move.from, self.account_move.to);
+        let Some((shard, progress)) = newest_copy(&self.progress_by_shard().await?) else {
+            return Err(MoveInterruption::Abandon(self.recreate_account().await?));
+        };
+        if shard == from || !progress.stage.is_served() || self.is_served_on(from).await? {
+            return Err(MoveInterruption::Abandon(
+                "a recovery had interrupted an earlier move of the account".to_owned(),
+            ));
         }
+        if shard != to {
+            return Err(MoveInterruption::Abandon(format!(
+                "after a recovery, the account is on shard {shard}; another move will update the \
+                 directory"
+            )));
+        }
+        tracing::error!(
+            id = self.account_move.id,
+            account = self.account().0,
+            %shard,
+            "found the account on another shard than the directory named after a recovery"
+        );
+        // This records the move on the target, which must show it after the commit. It also stops
+        // tracking changes for a move away from there, which will never resume.
+        self.run_step_to_end(to, account_move_step::return_to_service()).await?;
+        self.commit(true).await
     }
 
-    /// Puts the account's newest copy into service if an unrecorded move left it offline on a shard
-    /// that the directory does not name. The steps carry that move's token, so after an
-    /// interruption the next mover still recognises an unrecorded move.
+    /// Puts the account's newest copy into service if an interrupted move left it offline. The
+    /// steps carry that move's token, so after an interruption the next mover still recognises it.
     async fn roll_back_lost_cutover(&self) -> Result<(), MoveInterruption> {
         let all = self.progress_by_shard().await?;
         let Some((holder, lost)) = newest_copy(&all) else {
             return Ok(());
         };
-        if holder == self.account_move.from
-            || !self.is_from_unrecorded_move(&lost)
-            || lost.stage.is_served()
-        {
+        if lost.token.move_id > self.fencing_token.move_id {
+            return Ok(());
+        }
+        if let AccountMoveStage::Copying(_) = lost.stage {
+            // That source was rolled back. A copy that the directory names has more of its mail.
+            let from = self.account_move.from;
+            if let Some(named) = self.progress(from).await?
+                && named.stage == AccountMoveStage::Complete
+                && named.token.move_id == lost.token.move_id
+            {
+                self.run_lost_step(from, named.token, AccountMoveStep::Open).await?;
+            }
+        }
+        if lost.stage.is_served() {
             return Ok(());
         }
         if lost.stage == AccountMoveStage::Complete {
@@ -113,6 +106,7 @@ impl ActiveMove<'_> {
                 return Ok(());
             }
         }
+        self.skip_numbers(holder, lost.token.move_id).await?;
         self.run_lost_step(holder, lost.token, AccountMoveStep::Return).await?;
         Ok(())
     }
@@ -140,72 +134,90 @@ impl ActiveMove<'_> {
         }
     }
 
-    /// Cleans up an abandoned move that changed nothing because it followed an unrecorded move.
-    pub(super) async fn abandon_after_unrecorded_move(
-        &self,
-        stage: AccountMoveStage,
-    ) -> Result<(), MoveInterruption> {
-        if self.can_serve_at_source(stage).await? {
-            ignore_refusal(
-                self.run_step_to_end(
-                    self.account_move.from,
-                    account_move_step::return_to_service(),
-                )
-                .await,
-            )?;
-        }
-        // The shard refuses if it serves the account, or if the account is fenced there and may not
-        // be online anywhere else.
-        ignore_refusal(
-            self.run_step_to_end(self.account_move.to, account_move_step::discard()).await,
-        )
-    }
-
-    /// True if the source shard can safely serve the account: no other shard serves it, or could
-    /// start to because of a delayed step.
-    async fn can_serve_at_source(&self, stage: AccountMoveStage) -> Result<bool, MoveInterruption> {
-        match stage {
-            AccountMoveStage::Copying(_) => return Ok(true),
-            AccountMoveStage::Fenced(_) => {}
-            // The source shard's data is incomplete.
-            _ => return Ok(false),
-        }
-        // Another shard may have fenced newer data.
-        self.roll_back_lost_cutover().await?;
-        let is_source_newest = |all: &[(ShardId, AccountMoveProgress)]| {
-            newest_copy(all).is_some_and(|(shard, _)| shard == self.account_move.from)
-        };
-        let all = self.progress_by_shard().await?;
-        if !is_source_newest(&all) {
+    /// True if the source shard serves the account, or safely can: no other shard has newer data, or
+    /// could start to serve it because of a delayed step.
+    pub(super) async fn can_serve_at_source(&self) -> Result<bool, MoveInterruption> {
+        let Some(source) = self.account_state(self.account_move.from).await? else {
             return Ok(false);
+        };
+        if source.stage.is_served() || (self.is_own_fence(source) && !self.account_move.doubtful) {
+            return Ok(true);
         }
-        for (shard, progress) in all {
-            if progress.stage == AccountMoveStage::Complete {
-                // The shard refuses if the account has since come online there.
-                ignore_refusal(self.run_step_to_end(shard, account_move_step::discard()).await)?;
-            }
-        }
-        let all = self.progress_by_shard().await?;
-        Ok(is_source_newest(&all))
+        self.roll_back_lost_cutover().await?;
+        self.is_served_on(self.account_move.from).await
     }
 
-    /// Finds another shard that serves the account's newest copy.
-    async fn other_serving_shard(&self) -> Result<Option<ShardId>, MoveInterruption> {
-        let all = self.progress_by_shard().await?;
-        Ok(newest_copy(&all)
-            .filter(|(shard, progress)| {
-                *shard != self.account_move.from && progress.stage.is_served()
-            })
-            .map(|(shard, _)| shard))
+    /// True if this move has fenced the account.
+    pub(super) fn is_own_fence(&self, progress: AccountMoveProgress) -> bool {
+        progress.token.move_id == self.fencing_token.move_id
+            && matches!(progress.stage, AccountMoveStage::Fenced(_))
+    }
+
+    /// Cleans up an abandoned move whose source cannot serve the account.
+    pub(super) async fn abandon_without_source(&mut self) -> Result<(), MoveInterruption> {
+        let (from, to) = (self.account_move.from, self.account_move.to);
+        // A complete copy may be the only one. The shard itself refuses to discard one that it served.
+        if self.completed_move(to).await?.is_none() {
+            ignore_refusal(self.run_step_to_end(to, account_move_step::discard()).await)?;
+        }
+        let newest = newest_copy(&self.progress_by_shard().await?);
+        let is_elsewhere = newest.is_some_and(|(shard, _)| shard != from && shard != to);
+        // A repair meets neither condition, so one that fails does not request the next.
+        if self.account_move.doubtful || is_elsewhere {
+            self.request_repair(from, to).await?;
+        }
+        Ok(())
+    }
+
+    /// Requests a move that repairs the account, unless it is served on `named`, its shard in the
+    /// directory. The move goes to the newest copy, or else to `other`.
+    pub(super) async fn request_repair(
+        &mut self,
+        named: ShardId,
+        other: ShardId,
+    ) -> Result<(), MoveInterruption> {
+        if self.is_served_on(named).await? {
+            return Ok(());
+        }
+        let holder = newest_copy(&self.progress_by_shard().await?).map(|(shard, _)| shard);
+        let to = holder.filter(|shard| *shard != named).unwrap_or(other);
+        // Stops a mover that was replaced, and may have seen the steps of a later move.
+        self.save_progress().await?;
+        if self.mover.directory.account_by_id(self.account()).await?.is_none() {
+            return Ok(());
+        }
+        let request = meta_command::move_accounts(vec![self.account()], to);
+        match self.mover.directory.write(request).await? {
+            Ok(_) => Ok(()),
+            Err(refusal) => Err(StoreError::Unavailable(refusal.to_string()).into()),
+        }
+    }
+
+    /// True if the shard serves the account.
+    pub(super) async fn is_served_on(&self, shard: ShardId) -> Result<bool, MoveInterruption> {
+        Ok(self.account_state(shard).await?.is_some_and(|progress| progress.stage.is_served()))
+    }
+
+    /// Queries the account's stage on a shard, even if it has never moved; `None` if the shard has
+    /// neither the account nor a record of a move.
+    pub(super) async fn account_state(
+        &self,
+        shard: ShardId,
+    ) -> Result<Option<AccountMoveProgress>, MoveInterruption> {
+        if let Some(progress) = self.progress(shard).await? {
+            return Ok(Some(progress));
+        }
+        let usage = self.mover.shards.read_shard(shard, shard_query::quota(self.account())).await?;
+        Ok(usage.map(|_| NEVER_MOVED))
     }
 
     /// Queries all shards. Each must answer, because any of them could have the newest copy.
-    async fn progress_by_shard(
+    pub(super) async fn progress_by_shard(
         &self,
     ) -> Result<Vec<(ShardId, AccountMoveProgress)>, MoveInterruption> {
         let mut all = Vec::new();
         for (shard, _) in self.mover.directory.read(meta_query::shards()).await? {
-            let progress = self.progress(shard).await?;
+            let progress = self.account_state(shard).await?;
             all.extend(progress.map(|progress| (shard, progress)));
         }
         Ok(all)

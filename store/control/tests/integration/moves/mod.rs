@@ -8,5 +8,6 @@ mod closing;
 mod damage;
 mod edges;
 mod instructions;
+mod recovery;
 mod rig;
 mod slots;
