@@ -18,26 +18,27 @@ Table = dict[str, str]
 # area must stand higher in this table than its importer, so an edge back names its crates.
 IMPORTS: Table = {
     "base": "",
-    "store": "base",
-    "accounts": "base store filter/rules",
+    "store": "base recovery/state",
+    "accounts": "base store filter/rules recovery/plan recovery/state",
     "filter": "base store accounts smtp/mailauth smtp/proto smtp/reports",
-    "smtp": "base store accounts filter",
+    "smtp": "base store accounts filter recovery/state",
     "imap": "base store accounts filter",
     "web": "base store accounts filter smtp",
     "murder-proxy": "base store accounts imap",
     "migrate": "base store accounts filter imap/client imap/proto admin/api admin/cli admin/host"
-    " murder-proxy/connector murder-proxy/sessions",
+    " murder-proxy/connector murder-proxy/sessions recovery/plan",
     "admin": "base store accounts filter smtp web/acme migrate/config migrate/formats"
-    " migrate/mailbox murder-proxy/connector murder-proxy/sessions",
+    " migrate/mailbox murder-proxy/connector murder-proxy/sessions recovery/state",
     "backup": "base store accounts filter/sieve smtp/mailauth migrate/formats admin/api admin/cli"
-    " admin/host",
-    "mailrook": "base store accounts filter smtp imap web murder-proxy migrate admin backup",
+    " admin/host migrate/mailbox recovery/plan recovery/state",
+    "recovery": "base store accounts admin/api admin/cli admin/host backup",
+    "mailrook": "base store accounts filter smtp imap web murder-proxy migrate admin backup recovery",
     "tests": "base store accounts filter smtp imap migrate/formats admin/cli mailrook",
 }
 
 # Further imports for dev-dependencies only. They rebuild tests, but not the program.
 TEST_IMPORTS: Table = {
-    "store": "accounts/auth accounts/sasl imap/server",
+    "store": "recovery/agent accounts/auth accounts/sasl imap/server",
     "filter": "smtp/sender smtp/server",
     "imap": "tests",
     "murder-proxy": "filter/sieve-store",

@@ -1,6 +1,7 @@
 //! The rule of `restore account`: mail does not return to a mailbox that has gained readers. Its
 //! owner may have deleted it in order to share the mailbox. It goes below a private mailbox instead.
 
+use mailrook_restore_plan::PRIVATE_FOLDER;
 use mailrook_sharing::delegation::{AccountShares, address_of};
 use mailrook_store_api::{
     StoreError,
@@ -10,9 +11,6 @@ use mailrook_store_api::{
 use mailrook_types::MailboxName;
 
 use crate::KeptMail;
-
-/// Parent of the mailboxes that take the mail of those that have gained readers, as in `recover`.
-const PRIVATE_PARENT: &str = "Recovered";
 
 /// Grantee who can read a mailbox.
 pub(crate) struct Reader {
@@ -34,7 +32,7 @@ impl KeptMail<'_> {
     ) -> Result<Result<MailboxName, CommandRefusal>, StoreError> {
         let mut name = shared.clone();
         loop {
-            name = match MailboxName::parse(&format!("{PRIVATE_PARENT}/{name}")) {
+            name = match MailboxName::parse(&format!("{PRIVATE_FOLDER}/{name}")) {
                 Ok(longer) => longer,
                 Err(error) => return Ok(Err(CommandRefusal::Limit(error.to_string()))),
             };

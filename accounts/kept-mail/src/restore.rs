@@ -4,10 +4,11 @@
 //! no spam filter learns from it. A message that is skipped stays kept.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     iter,
 };
 
+use mailrook_restore_plan::{Folder, LiveMail, Message, Rules, Verdict, plan};
 use mailrook_sharing::MailboxRecreation;
 use mailrook_store_api::{
     MailstoreCalls, OperationTracker, StoreError,
@@ -16,7 +17,9 @@ use mailrook_store_api::{
         retention_call,
     },
 };
-use mailrook_types::{BatchSize, BlobHash, MailboxId, MailboxName, MessageId, SystemFlags};
+use mailrook_types::{
+    BatchSize, BlobHash, MailboxId, MailboxName, MessageId, SystemFlags, Timestamp,
+};
 
 use crate::{KeptMail, Page, Selection, listing::Order};
 
@@ -40,9 +43,6 @@ pub struct RestoreCounts {
     pub failure: Option<String>,
 }
 
-/// Bodies that need no restore: into any folder, or into the named one.
-type PresentBodies = HashSet<(BlobHash, Option<MailboxName>)>;
-
 impl KeptMail<'_> {
     /// Restores the selected messages of one page. Repeating a call creates no duplicates.
     ///
@@ -56,7 +56,7 @@ impl KeptMail<'_> {
     ) -> Result<Page<BTreeMap<MailboxName, RestoreCounts>>, StoreError> {
         let page = self.page(selection, cursor, Order::OldestFirst, usize::MAX).await?;
         let bodies = Vec::from_iter(page.items.iter().map(|(_, kept)| kept.hash));
-        let mut present = self.present_bodies(bodies).await?;
+        let live = self.live_copies(bodies).await?;
         let mut usage = self.services.mailstore.quota(self.owner.id).await?.unwrap_or_default();
         let mut by_folder: BTreeMap<MailboxName, Vec<KeptMessage>> = BTreeMap::new();
         for (folder, kept) in page.items {
@@ -68,14 +68,16 @@ impl KeptMail<'_> {
             messages.sort_by_key(|kept| kept.message);
             let mut counts = RestoreCounts::default();
             let (mut missing, mut diverted) = (Vec::new(), Vec::new());
-            for kept in messages {
-                let here = (kept.hash, Some(folder.clone()));
-                if present.contains(&(kept.hash, None)) || present.contains(&here) {
+            let copies = messages.iter().map(|kept| message(kept.message, kept.hash, false));
+            let source =
+                Folder { name: folder.clone(), is_trash: false, messages: copies.collect() };
+            let verdicts = plan(&[source], &live, Rules::Undelete).concat();
+            for (kept, verdict) in messages.into_iter().zip(verdicts) {
+                if verdict != Verdict::Missing {
                     counts.present += 1;
                 } else if !charge(&mut usage, kept.size) {
                     counts.over_quota += 1;
                 } else {
-                    present.insert(here);
                     match readers.iter().all(|reader| reader.could_read(&kept.folder.acl)) {
                         true => missing.push(kept.message),
                         false => diverted.push(kept.message),
@@ -100,11 +102,10 @@ impl KeptMail<'_> {
         Ok(Page { items, next: page.next })
     }
 
-    /// Finds the bodies that the account has. A copy in the trash counts only for its own folder, and
-    /// one that is marked as deleted not at all.
-    async fn present_bodies(&self, bodies: Vec<BlobHash>) -> Result<PresentBodies, StoreError> {
+    /// Finds the copies of these bodies in the account's folders.
+    async fn live_copies(&self, bodies: Vec<BlobHash>) -> Result<LiveMail, StoreError> {
         let (store, account) = (self.services.mailstore, self.owner.id);
-        let mut present = PresentBodies::new();
+        let mut by_folder: BTreeMap<&MailboxName, Vec<Message>> = BTreeMap::new();
         let mut next = (!bodies.is_empty()).then_some(MessageId(0));
         while let Some(first) = next {
             let call = retention_call::with_bodies(account, bodies.clone(), first);
@@ -113,15 +114,25 @@ impl KeptMail<'_> {
             let hashes: HashMap<MessageId, BlobHash> = page.found.into_iter().collect();
             let emails = store.emails(account, hashes.keys().copied().collect(), false);
             for email in emails.await?.unwrap_or_default() {
-                let live = email.locations.iter();
-                for copy in live.filter(|of| !of.flags.system.contains(SystemFlags::DELETED)) {
+                for copy in &email.locations {
                     let name = self.destinations.names.get(&copy.mailbox);
-                    let only_for = name.filter(|name| self.destinations.is_in_trash(name)).cloned();
-                    present.extend(hashes.get(&email.message).map(|hash| (*hash, only_for)));
+                    if let Some((name, body)) = name.zip(hashes.get(&email.message)) {
+                        let is_marked = copy.flags.system.contains(SystemFlags::DELETED);
+                        by_folder.entry(name).or_default().push(message(
+                            email.message,
+                            *body,
+                            is_marked,
+                        ));
+                    }
                 }
             }
         }
-        Ok(present)
+        let folder = |(name, messages): (&MailboxName, _)| Folder {
+            name: name.clone(),
+            is_trash: self.destinations.is_in_trash(name),
+            messages,
+        };
+        Ok(LiveMail { folders: by_folder.into_iter().map(folder).collect(), ..LiveMail::default() })
     }
 
     async fn move_to(
@@ -191,6 +202,11 @@ impl KeptMail<'_> {
         let status = store.status(account, MailboxRef::Name(name.clone())).await?;
         Ok(status.map(|status| status.id).ok_or(CommandRefusal::NoSuchMailbox))
     }
+}
+
+/// Describes a copy for [`Rules::Undelete`], which ignore its date.
+fn message(id: MessageId, body: BlobHash, is_marked_deleted: bool) -> Message {
+    Message { id, body, date: Timestamp::default(), is_marked_deleted }
 }
 
 /// Adds a message to the usage, unless it would exceed the quota.

@@ -127,8 +127,7 @@ impl AdminClient {
         }
     }
 
-    /// Restores messages from a backup to a mailbox. `body` is from
-    /// [`RestoreBatch::request_body`](crate::RestoreBatch::request_body).
+    /// Returns a message to the queue, on hold. `body` is the encoded command that queues it.
     pub async fn restore(&self, body: Vec<u8>) -> Result<AdminReply, AdminClientError> {
         let sent = self.post("/v1/restore", "application/octet-stream", body);
         match timeout(RESTORE_DEADLINE, sent).await {

@@ -1504,7 +1504,7 @@ operations! {
             audit: step.is_change();
             subject: Some(user.to_string());
             series: true;
-            next_page: Restored { restored } => step.advance(&restored)?;
+
         }
 
         /// Shows the server's status.

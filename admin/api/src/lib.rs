@@ -137,9 +137,9 @@ pub use queue::{
 };
 pub use remote::{AdminUrl, RemoteServer};
 pub use restore::{
-    PolicyState, RESTORE_BYTES_MAX, RESTORE_WRITE_WINDOW, RestoreBatch, RestoreReply, RestoreStep,
+    PolicyState, RESTORE_BYTES_MAX, RESTORE_WRITE_WINDOW, RestoreReply, RestoreStep,
     RestoredAccount, RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor,
-    RestoredSetting, RestoredSubject, RestoredUidl, StoredMessageInfo, restore_origin,
+    RestoredSetting, RestoredSubject, restore_origin,
 };
 pub use role::{InvalidRoleGrant, Role, RoleGrant};
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};

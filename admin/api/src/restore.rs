@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mailrook_types::{AccountId, Address, BlobHash, Domain, Timestamp, Uid};
+use mailrook_types::{AccountId, Address, BlobHash, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{ForwardingInfo, PasswordScope, Secret, ShareGrantee};
@@ -26,18 +26,6 @@ pub const RESTORE_WRITE_WINDOW: Duration = Duration::from_secs(20);
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "step", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RestoreStep {
-    /// Lists a page of a mailbox's messages in ascending UID order.
-    List {
-        mailbox: String,
-        /// Last UID of the previous page.
-        #[serde(default)]
-        after: Option<u32>,
-    },
-    /// Like `List`, for the kept mail.
-    ListKept {
-        #[serde(default)]
-        after: Option<u32>,
-    },
     /// Lists a page of the bodies that `message remove` has marked, in ascending order.
     ListRemoved {
         /// Last digest of the previous page.
@@ -60,29 +48,6 @@ pub enum RestoreStep {
     },
     /// Defers the mail for an address until the staging account `user` is renamed or removed.
     Defer { address: Address },
-    /// Creates the mailbox if it is missing, and restores its old UIDVALIDITY and UIDs if it has
-    /// never held a message.
-    Begin {
-        mailbox: String,
-        /// Special-use attribute, such as `\Sent`.
-        #[serde(default)]
-        special_use: Option<String>,
-        uid_validity: u32,
-        highest_modseq: u64,
-    },
-    /// Finishes a mailbox that was restored with its old UIDs.
-    End {
-        mailbox: String,
-        uid_next: u32,
-        /// New name of the mailbox.
-        #[serde(default)]
-        rename_to: Option<String>,
-        /// True to subscribe to the mailbox.
-        #[serde(default)]
-        subscribed: bool,
-    },
-    /// Removes a mailbox that was only partly restored, or that the backed-up account did not have.
-    Discard { mailbox: String },
     /// Records that the account replaces a removed one. The new account has a new ID, so this
     /// record is the only link between them.
     MarkRestored {
@@ -96,8 +61,6 @@ pub enum RestoreStep {
     Script { name: String, script: String },
     /// Sets the forwarding of a new account. The forwarding targets need not exist yet.
     Forwarding { forwarding: ForwardingInfo },
-    /// Stores the POP3 UIDLs of messages in INBOX that have kept their UIDs.
-    Uidls { uidls: Vec<RestoredUidl> },
     /// Compares a backed-up policy record with the live one. The request's `user` need not exist.
     Policy {
         policy: Box<RestoredPolicy>,
@@ -173,6 +136,15 @@ pub enum RestoreStep {
         #[serde(default)]
         end_ms: Option<i64>,
     },
+    /// Deletes recipients from the queue, as another history has done. It notifies nobody.
+    Dequeue {
+        shard: u32,
+        /// ID of the queued message on that shard.
+        message: u64,
+        /// Time of its arrival, in milliseconds since 1970. After a rollback, the ID alone may name another.
+        received_ms: i64,
+        recipients: Vec<Address>,
+    },
     /// Reads a page of the accounts, without their password hashes, or of the grants.
     Access {
         /// Query in the store's format, in Base64.
@@ -188,9 +160,7 @@ impl RestoreStep {
     pub(crate) fn is_change(&self) -> bool {
         !matches!(
             self,
-            RestoreStep::List { .. }
-                | RestoreStep::ListKept { .. }
-                | RestoreStep::ListRemoved { .. }
+            RestoreStep::ListRemoved { .. }
                 | RestoreStep::FindDamaged { .. }
                 | RestoreStep::FindRestored { .. }
                 | RestoreStep::Recipients { .. }
@@ -201,19 +171,6 @@ impl RestoreStep {
                 | RestoreStep::Policy { add: false, .. }
                 | RestoreStep::Cards { add: false, .. }
         )
-    }
-
-    /// Moves the cursor of a listing past the page in `reply`. Returns `None` if no page follows.
-    pub(crate) fn advance(&mut self, reply: &RestoreReply) -> Option<()> {
-        let (
-            RestoreStep::List { after, .. } | RestoreStep::ListKept { after },
-            RestoreReply::Messages(page),
-        ) = (self, reply)
-        else {
-            return None;
-        };
-        *after = Some(page.last()?.uid);
-        Some(())
     }
 }
 
@@ -271,16 +228,6 @@ pub enum PolicyState {
     Restored,
 }
 
-/// POP3 UIDL that a message had on another server, with its position in the maildrop.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct RestoredUidl {
-    pub uid: Uid,
-    pub order: u32,
-    pub uidl: String,
-}
-
 /// Contact card from a backup, in the store's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -327,13 +274,6 @@ pub struct RestoredSecondFactor {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoreReply {
-    /// Messages in a mailbox; empty if the mailbox does not exist.
-    Messages(Vec<StoredMessageInfo>),
-    /// The mailbox is ready for messages. They keep their original UIDs if the mailbox is empty and
-    /// has its original UIDVALIDITY.
-    Mailbox { uid_validity: u32, keeps_uids: bool },
-    /// UIDs assigned to the added messages, in message order, such as `4:7,9`.
-    Added { uids: String },
     /// Digests of the bodies that cannot be read.
     Damaged { digests: Vec<String> },
     /// The step succeeded.
@@ -366,42 +306,4 @@ pub enum RestoreReply {
     Access { answer: String },
     /// Digests of bodies that are marked as removed; empty after the last page.
     Removed(Vec<BlobHash>),
-}
-
-/// Identity of a stored message, used to detect duplicates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct StoredMessageInfo {
-    pub uid: u32,
-    /// EMAILID, which is the same in all mailboxes of the account.
-    pub id: String,
-    /// BLAKE3 digest of the message body, in hexadecimal.
-    pub digest: String,
-}
-
-/// Header of a batch of messages to add to a mailbox. The messages follow in the store's format, so
-/// they need not be parsed or compressed again. That format also says if they are kept mail, in which
-/// case `mailbox` is ignored.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RestoreBatch {
-    pub user: Address,
-    pub mailbox: String,
-    /// Original UID of each message, in ascending order.
-    pub uids: Vec<u32>,
-    /// True to add no message, and only repair damaged copies of the bodies.
-    #[serde(default)]
-    pub repair: bool,
-    /// True if one message for the queue follows instead. It is put on hold, and queued only once.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub queue: bool,
-}
-
-impl RestoreBatch {
-    /// Builds the body of a request: the length of this header, the header, and `messages`.
-    pub fn request_body(&self, messages: &[u8]) -> Vec<u8> {
-        let head = serde_json::to_vec(self).expect("strings and numbers are always encodable");
-        let len = u32::try_from(head.len()).expect("a batch has far fewer than a billion UIDs");
-        [&len.to_be_bytes(), &*head, messages].concat()
-    }
 }

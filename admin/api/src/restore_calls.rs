@@ -1,33 +1,16 @@
 //! Typed calls for the steps of a restore that have a result.
 
-use mailrook_types::{Address, BlobHash, ReplyDecoder, calls};
+use mailrook_types::{Address, BlobHash, calls};
 
 use crate::{
     AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredAccount,
-    RestoredCard, RestoredPolicy, RestoredSetting, StoredMessageInfo,
+    RestoredCard, RestoredPolicy, RestoredSetting,
 };
-
-/// Decoder for the reply of [`AdminClient::restore`](crate::AdminClient::restore): the new UIDs.
-pub const ADDED: ReplyDecoder<AdminReply, String> =
-    ReplyDecoder::new("restore-messages", |reply| match reply {
-        AdminReply::Restored { restored: RestoreReply::Added { uids } } => Some(uids),
-        _ => None,
-    });
 
 calls! {
     AdminRequest => AdminReply;
 
-    /// Lists a page of the messages in a mailbox.
-    pub fn list(user: Address, mailbox: String, after: Option<u32>) -> Vec<StoredMessageInfo> {
-        AdminRequest::Restore { user, step: RestoreStep::List { mailbox, after } };
-        AdminReply::Restored { restored: RestoreReply::Messages(messages) } => messages,
-    }
 
-    /// Lists a page of the kept mail.
-    pub fn list_kept(user: Address, after: Option<u32>) -> Vec<StoredMessageInfo> {
-        AdminRequest::Restore { user, step: RestoreStep::ListKept { after } };
-        AdminReply::Restored { restored: RestoreReply::Messages(messages) } => messages,
-    }
 
     /// Lists a page of the bodies that are marked as removed.
     pub fn list_removed(user: Address, after: Option<BlobHash>) -> Vec<BlobHash> {
@@ -41,21 +24,6 @@ calls! {
         AdminReply::Restored { restored: RestoreReply::Damaged { digests } } => digests,
     }
 
-    /// Starts restoring a mailbox. Returns its UIDVALIDITY, and true if it keeps its UIDs.
-    pub fn begin(
-        user: Address,
-        mailbox: String,
-        special_use: Option<String>,
-        uid_validity: u32,
-        highest_modseq: u64,
-    ) -> (u32, bool) {
-        AdminRequest::Restore {
-            user,
-            step: RestoreStep::Begin { mailbox, special_use, uid_validity, highest_modseq },
-        };
-        AdminReply::Restored { restored: RestoreReply::Mailbox { uid_validity, keeps_uids } } =>
-            (uid_validity, keeps_uids),
-    }
 
     /// Returns the id of the account that was restored from `origin`, if any.
     pub fn find_restored(user: Address, origin: String) -> Option<String> {
@@ -137,6 +105,12 @@ calls! {
         AdminRequest::Restore { user, step: RestoreStep::Histories {} };
         AdminReply::Restored { restored: RestoreReply::Histories { histories, awaits_skip } } =>
             (histories, awaits_skip),
+    }
+
+    /// Deletes recipients of a queued message. Returns true if the queue had any of them.
+    pub fn dequeue(user: Address, shard: u32, message: u64, received_ms: i64, recipients: Vec<Address>) -> bool {
+        AdminRequest::Restore { user, step: RestoreStep::Dequeue { shard, message, received_ms, recipients } };
+        AdminReply::Restored { restored: RestoreReply::Policy(state) } => state == PolicyState::Changed,
     }
 
     /// Reads a page of the accounts or grants.

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus, SettingsRequest,
+    AdminReply, AdminRequest, RestoreReply, RoleGrant, ServerHealth, ServerStatus, SettingsRequest,
 };
 use mailrook_migrate_mailbox::{MailRequest, Pipelines};
 use mailrook_store_api::AccountDirectory;
@@ -102,20 +102,20 @@ impl AdminEntryPoint {
         self.auditor.get()?.begin(peer, request?).await
     }
 
-    /// Restores messages from a backup to a mailbox.
-    pub async fn restore(&self, batch: RestoreBatch, octets: Bytes) -> AdminResult {
-        match self.admin.get() {
-            Some(admin) => admin.restore_messages(batch, octets).await,
-            None => Err(self.not_ready()),
-        }
+    /// Returns a message of another history to the queue.
+    pub async fn restore(&self, octets: Bytes) -> AdminResult {
+        let admin = self.admin.get().ok_or_else(|| self.not_ready())?;
+        let state = Box::pin(admin.restore_queued(octets)).await?;
+        Ok(AdminReply::Restored { restored: RestoreReply::Policy(state) })
     }
 
-    /// Handles a request sent by `mailrook import` or `mailrook export`.
+    /// Handles a request of an import, an export, a restore or a merge.
     pub async fn mail(&self, request: MailRequest) -> Result<Vec<u8>, AdminError> {
-        match self.admin.get() {
-            Some(admin) => Ok(request.serve(admin.stores(), &self.imports).await),
-            None => Err(self.not_ready()),
+        let admin = self.admin.get().ok_or_else(|| self.not_ready())?;
+        if request.adds_kept_mail() {
+            crate::quota::note_kept_mail(&*admin.directory).await?;
         }
+        Ok(request.serve(admin.stores(), &self.imports).await)
     }
 
     /// Handles a request of `mailrook recover` that came over the Unix socket.

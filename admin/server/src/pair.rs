@@ -1,7 +1,7 @@
 //! Checks of the requests that concern a cluster's primary.
 
 use mailrook_admin_api::ClusterStatus;
-use mailrook_recovery_state::FormerPrimary;
+use mailrook_recovery_state::Fork;
 use mailrook_store_api::{AccountDirectory, meta::NodeRecord};
 use mailrook_types::NodeId;
 
@@ -59,7 +59,7 @@ pub async fn check_merged(
     directory: &dyn AccountDirectory,
     node: &NodeRecord,
 ) -> Result<(), AdminError> {
-    if FormerPrimary::read(directory).await?.is_none_or(|former| former.node != node.id) {
+    if Fork::on_node(directory).await?.is_none_or(|(former, _)| former != node.id) {
         return Ok(());
     }
     Err(AdminError::Refused(format!(

@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mailrook_admin_api::{PolicyState, RestoreReply};
-use mailrook_recovery_state::AbandonedHistory;
+use mailrook_recovery_state::Fork;
 use mailrook_store_api::{
     OutgoingMessage, PreparedMessage,
     meta::{MetaAnswer, MetaQuery, PolicyKind, PolicySelection},
     shard::{
-        DeduplicationKey, HoldKind, HoldOwner, HoldReason, JobHold, NewQueuedMessage, QueueCommand,
-        QueuedRecipient, ShardCommand,
+        DeduplicationKey, HoldKind, HoldOwner, HoldReason, JobEdit, JobEditOutcome, JobHold,
+        JobSelection, NewQueuedMessage, QueueCommand, QueuedMessageId, QueuedRecipient,
+        ShardCommand,
     },
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{Address, ShardId, Timestamp};
 use tokio::task::spawn_blocking;
 
 use super::request_handler::{AdminError, RequestHandler};
@@ -31,11 +32,10 @@ const ACCESS_KINDS: [PolicyKind; 7] = [
 
 impl RequestHandler {
     pub(super) async fn abandoned_histories(&self) -> Result<RestoreReply, AdminError> {
-        let histories = AbandonedHistory::list(&*self.directory).await?;
-        let histories = serde_json::to_string(&histories);
+        let histories = serde_json::to_string(&Fork::in_backup(&*self.directory).await?);
         Ok(RestoreReply::Histories {
             histories: histories.map_err(|error| AdminError::Internal(error.to_string()))?,
-            awaits_skip: AbandonedHistory::awaits_skip(&*self.directory).await?,
+            awaits_skip: Fork::awaits_skip(&*self.directory).await?,
         })
     }
 
@@ -83,6 +83,26 @@ impl RequestHandler {
             Some(_) => PolicyState::Restored,
             None => PolicyState::Unchanged,
         })
+    }
+
+    /// Deletes recipients of a queued message. Returns [`PolicyState::Changed`] if it had any of them.
+    pub(super) async fn dequeue(
+        &self,
+        shard: ShardId,
+        message: u64,
+        received: Timestamp,
+        recipients: Vec<Address>,
+    ) -> Result<PolicyState, AdminError> {
+        let queued = self.queue.queued_message(shard, QueuedMessageId(message)).await?;
+        let jobs = queued.into_iter().flat_map(|of| of.jobs).filter(|job| job.received == received);
+        let select = |job| JobSelection { job, recipients: Some(recipients.clone()) };
+        let jobs = Vec::from_iter(jobs.map(|job| job.id).map(select));
+        let outcomes = match jobs.is_empty() {
+            true => Vec::new(),
+            false => self.queue.edit_jobs(shard, jobs, JobEdit::Delete).await?,
+        };
+        let is_changed = outcomes.iter().any(|of| matches!(of, JobEditOutcome::Changed(_)));
+        Ok(if is_changed { PolicyState::Changed } else { PolicyState::Missing })
     }
 
     /// Lists the recipients for which the queue still has this message.

@@ -43,6 +43,17 @@ pub struct Site {
     pub snapshots: Vec<SnapshotSummary>,
 }
 
+impl Site {
+    /// True if both sites have written backups at the same time, as a site and its rehearsal do. Neither
+    /// is then the other's successor.
+    pub fn overlaps(&self, other: &Site) -> bool {
+        let outlasts_start = |site: &Site, of: &Site| {
+            of.snapshots.first().is_some_and(|first| site.last_ms > Some(first.time_ms))
+        };
+        self.target != other.target && outlasts_start(self, other) && outlasts_start(other, self)
+    }
+}
+
 /// Lists the sites in `target`, by the end of their backups, latest first. A path that names a site
 /// yields only that one. Empty if there is no repository.
 pub fn sites(target: &BackupTarget) -> Result<Vec<Site>, BackupError> {

@@ -5,21 +5,22 @@
 
 use mailrook_admin_api::RestoredSubject;
 use mailrook_admin_host::RestoreMonitor;
+use mailrook_restore_plan::{LiveMail, Rules};
 use mailrook_store_api::meta::{AccountRecord, PolicyKind, PolicySubject};
 use mailrook_types::{Address, MailboxName};
 
 use super::{
     account_report::AccountReport,
-    account_state::DirectoryState,
+    account_state::{DirectoryState, PastMailbox},
     admin_connection::AdminConnection,
-    comparison::PresentMessages,
     contacts::restore_contacts,
     counterparts::Counterparts,
     current_names::CurrentNames,
     error::{RestoreError, failed},
     live_account::LiveAccount,
     live_directory::{LiveDirectory, is_same_account},
-    mail_transfer::MailTransfer,
+    mail_plan::{MailPlanner, Placement},
+    mail_writer::MailWriter,
     observer::RestoreObserver,
     policies::{restore_own_policies, restore_policies},
     recreated::{Object, Recreated},
@@ -47,24 +48,32 @@ const RESTRICTIONS: [PolicyKind; 9] = [
 
 /// Settings for restoring one or more accounts.
 #[derive(Clone, Copy)]
-pub(super) struct AccountRestore<'a> {
+pub struct AccountRestore<'a> {
     /// `None` if the mail comes from a node's tables.
-    pub(super) source: Option<&'a RepositorySource>,
-    pub(super) directory: &'a DirectoryState<'a>,
-    pub(super) live: &'a LiveDirectory,
-    pub(super) selection: &'a Selection,
-    pub(super) into_folder: Option<&'a MailboxName>,
-    pub(super) dry_run: bool,
-    pub(super) server: &'a AdminConnection,
-    pub(super) recreated: &'a Recreated<'a>,
-    pub(super) observer: &'a dyn RestoreObserver,
+    pub source: Option<&'a RepositorySource>,
+    /// Directory of the source.
+    pub directory: &'a DirectoryState<'a>,
+    /// Directory of the running cluster.
+    pub live: &'a LiveDirectory,
+    /// Mail to restore.
+    pub selection: &'a Selection,
+    /// Parent of the restored mailboxes, if they are copies.
+    pub into_folder: Option<&'a MailboxName>,
+    /// True to change nothing.
+    pub dry_run: bool,
+    /// The running cluster.
+    pub server: &'a AdminConnection,
+    /// Objects that this run has recreated.
+    pub recreated: &'a Recreated<'a>,
+    /// Receiver of the progress.
+    pub observer: &'a dyn RestoreObserver,
     /// Holder of the lease; `None` in a dry run.
-    pub(super) monitor: Option<&'a RestoreMonitor>,
+    pub monitor: Option<&'a RestoreMonitor>,
 }
 
 impl<'a> AccountRestore<'a> {
     /// Returns the backup, for the steps that cannot do without one.
-    pub(super) fn backup(&self) -> Result<&'a RepositorySource, RestoreError> {
+    pub fn backup(&self) -> Result<&'a RepositorySource, RestoreError> {
         self.source.ok_or_else(|| failed("this step needs a backup"))
     }
 
@@ -117,7 +126,7 @@ impl<'a> AccountRestore<'a> {
     }
 
     /// Ends the restore of all recreated objects.
-    pub(super) fn finish(&self) -> Result<(), RestoreError> {
+    pub fn finish(&self) -> Result<(), RestoreError> {
         match self.dry_run {
             true => Ok(()),
             false => self.recreated.finish(),
@@ -189,7 +198,7 @@ impl<'a> AccountRestore<'a> {
     }
 
     /// Restores an account's mail into `destination`, or into a new account with its address and passwords.
-    pub(super) fn run(
+    pub fn run(
         &self,
         record: &AccountRecord,
         destination: Option<&Address>,
@@ -215,23 +224,28 @@ impl<'a> AccountRestore<'a> {
                 )));
             }
             let address = destination.unwrap_or(&record.address);
-            let shares = PastShares::load(self, record, address)?;
-            let removed = &self.removed_bodies((record, state), destination)?;
+            let shares = &PastShares::load(self, record, address)?;
+let removed = self.removed_bodies((record, state), destination)?;
             let mut target = match is_staged {
                 true => LiveAccount::stage(self.directory, self.live, record, self.server)?,
                 false => LiveAccount::new(address.clone(), self.server),
             };
             target.monitor = self.monitor;
-            let mut present = match destination {
-                Some(_) => target.list_messages(self.into_folder.map(MailboxName::as_str))?,
-                None => PresentMessages::default(),
-            };
-            // Ids from the backup are meaningless in another account.
-            let live = self.live.account(address);
-            if since.is_some() && live.is_some_and(|live| is_same_account(live, record)) {
-                present.exclude(&state.replay.deletions.lookalikes(&state.contents()?));
+            let keeps_mail = is_in_place && !self.live.has_original(record);
+            let mut live = LiveMail::default();
+            if destination.is_some() {
+                target.list_folders()?;
+                live = target.list_mail(self.into_folder.map(MailboxName::as_str), keeps_mail)?;
             }
-            let mut report = AccountReport {
+            live.removed = removed;
+            // Ids from the backup are meaningless in another account.
+            if since.is_some() && self.live.account(address).is_some_and(|of| is_same_account(of, record)) {
+                let lookalikes = state.replay.deletions.lookalikes(&state.contents()?);
+                for folder in &mut live.folders {
+                    folder.messages.retain(|of| !lookalikes.contains(&(of.id, of.body)));
+                }
+            }
+let mut report = AccountReport {
                 creates: is_recreated,
                 deletions: (state.replay.deletions.first).zip(state.replay.deletions.last),
                 losses: state.replay.problems.clone(),
@@ -246,31 +260,22 @@ impl<'a> AccountRestore<'a> {
                 let note = "The restored account has a new ID.";
                 report.notes.push(note.to_owned());
                 }
-            let mut transfer = MailTransfer {
-                restore: self,
-                state,
-                shares,
-                removed,
-                target: &mut target,
-                is_staged,
-                is_recreated,
-                is_in_place,
-                report: &mut report,
-            };
-            let mut result = transfer.run(&had, present);
+            let placement = Placement { is_staged, is_recreated, is_in_place };
+            let mut writer = MailWriter { restore: self, record, state, shares, target: &mut target, placement, report: &mut report };
+            let mut result = self.restore_folders(&mut writer, had, &live);
             if is_staged {
                 result = result.and_then(|()| self.recreated.begin(Object::Account(record)));
-                let staged = &transfer.target.address;
-                result = result.and_then(|()| self.restrict(record, staged, transfer.report));
+                let staged = &writer.target.address;
+                result = result.and_then(|()| self.restrict(record, staged, writer.report));
             }
-            if is_in_place && !self.live.has_original(record) {
+            if keeps_mail {
                 result = result.and_then(|()| {
-                    let mut kept = state.mail_to_keep(false, removed, &[])?;
+                    let mut kept = state.mail_to_keep(false, &live.removed, &[])?;
                     kept.retain(|_| self.selection.is_everything());
-                    transfer.restore_kept(kept, destination.is_none())
+                    writer.restore_kept(kept, &live)
                 });
             }
-            let sieve = SieveTransfer {
+let sieve = SieveTransfer {
                 restore: self,
                 record,
                 target: &target,
@@ -296,6 +301,31 @@ impl<'a> AccountRestore<'a> {
             }
             Ok(report)
         })
+    }
+
+    fn restore_folders(
+        &self,
+        writer: &mut MailWriter<'_, '_>,
+        had: Vec<PastMailbox>,
+        live: &LiveMail,
+    ) -> Result<(), RestoreError> {
+        if writer.placement.is_staged {
+            writer.target.discard_unknown(&had)?;
+        }
+        if live.messages().next().is_some() {
+            writer.repair_bodies(&had)?;
+        }
+        let named = had.into_iter().map(|past| {
+            let Some(parent) = self.into_folder else { return Ok((past.info.name.clone(), past)) };
+            let name = format!("{parent}/{}", past.info.name);
+            let refused = |error| RestoreError::Refused(format!("{name:?}: {error}"));
+            Ok((MailboxName::parse(&name).map_err(refused)?, past))
+        });
+        let named = named.collect::<Result<_, RestoreError>>()?;
+        let (shares, target, placement) = (writer.shares, &*writer.target, writer.placement);
+        let planner = MailPlanner { restore: self, shares, target, placement };
+        let folders = planner.plan(named, live, Rules::Restore, writer.report)?;
+        writer.write(&folders, true)
     }
 
     /// Gives a staged account its [`RESTRICTIONS`].

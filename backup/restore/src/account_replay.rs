@@ -26,9 +26,9 @@ use super::{
 
 /// Secondary results of replaying an account's Raft log entries, besides its state.
 #[derive(Default)]
-pub(super) struct ReplayOutcome {
+pub struct ReplayOutcome {
     /// Descriptions of how the replayed state may differ from the original.
-    pub(super) problems: Vec<String>,
+    pub problems: Vec<String>,
     pub(super) deletions: Deletions,
     pub(super) last_move: LastMove,
 }

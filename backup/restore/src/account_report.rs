@@ -7,12 +7,13 @@ use super::references::References;
 
 /// Result of restoring one mailbox.
 #[derive(Default, Serialize)]
-pub(super) struct MailboxResult {
+pub struct MailboxResult {
     #[serde(rename = "mailbox")]
     pub(super) name: String,
     pub(super) had: usize,
     pub(super) moved: usize,
-    pub(super) missing: usize,
+    /// Number of messages to add.
+    pub missing: usize,
     /// Number of missing messages that cannot be restored because their body is damaged, or
     /// because the mailbox has additional readers.
     pub(super) lost: usize,
@@ -22,33 +23,35 @@ pub(super) struct MailboxResult {
 }
 
 /// Result of restoring one account.
-pub(super) struct AccountReport {
+pub struct AccountReport {
     /// Current address of the account that receives the mail.
-    pub(super) address: Address,
-    pub(super) dry_run: bool,
-    pub(super) mailboxes: Vec<MailboxResult>,
+    pub address: Address,
+    pub(crate) dry_run: bool,
+    /// Result of each selected mailbox.
+    pub mailboxes: Vec<MailboxResult>,
     /// Number of backed-up messages that match the selection, including those the account still
     /// has.
     pub(super) selected: usize,
     /// True if the restore creates the account, or any of its mailboxes, kept mail, contacts or Sieve
     /// scripts, or has damaged bodies to replace.
-    pub(super) creates: bool,
+    pub creates: bool,
     /// Times of the first and the last deletion, with `--deleted-since`.
     pub(super) deletions: Option<(Timestamp, Timestamp)>,
     /// Notes about addresses, aliases, contacts and Sieve, one sentence each.
-    pub(super) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// Notes about shares, which the admin console shows too.
-    pub(super) share_notes: Vec<String>,
+    pub share_notes: Vec<String>,
     /// Notes about the messages that are not restored because an administrator has removed them.
-    pub(super) skipped: Vec<String>,
+    pub skipped: Vec<String>,
     /// References that a recreated account is still to get.
     pub(super) references: Option<References>,
-    pub(super) losses: Vec<String>,
+    /// Descriptions of what cannot be restored.
+    pub losses: Vec<String>,
 }
 
 impl AccountReport {
     /// Creates the report of a restore that has found nothing yet.
-    pub(super) fn new(address: Address, dry_run: bool) -> AccountReport {
+    pub fn new(address: Address, dry_run: bool) -> AccountReport {
         AccountReport {
             address,
             dry_run,
@@ -69,12 +72,12 @@ impl AccountReport {
     }
 
     /// True if the restore found nothing to do.
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.missing() == 0 && !self.creates
     }
 
     /// Number of messages that were restored, or would be without `--dry-run`.
-    pub(super) fn restored(&self) -> usize {
+    pub fn restored(&self) -> usize {
         self.mailboxes.iter().map(|of| of.missing - of.lost).sum()
     }
 }

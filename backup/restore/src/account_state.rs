@@ -10,8 +10,10 @@ use mailrook_backup::timeline_of;
 use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
 use mailrook_mailbox::{
     account_keys, body_chunk_keys, check_account_digests, execute_query, single_chunk_key,
+    stored_messages::counters,
 };
 use mailrook_mime::decode_header;
+use mailrook_restore_plan::Message;
 use mailrook_store_api::{
     ParsedMessageDetail, StoreError, copy_body_range,
     meta::{
@@ -28,17 +30,16 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Address, BatchSize, BlobHash, HeaderAddress, MailboxId, RecipientDelimiters,
-    ShardId, Timestamp, Uid, UidSet,
+    AccountId, Address, BatchSize, BlobHash, HeaderAddress, MailboxId, MessageId,
+    RecipientDelimiters, ShardId, SystemFlags, Timestamp, Uid, UidSet,
 };
 
 use super::{
     account_replay::{ReplayOutcome, replay_account},
-    batch::BATCH_MESSAGES,
-    comparison::MessageMark,
-    error::{RestoreError, check_cold_read, damaged},
+    error::{RestoreError, damaged},
     log_replay::{LogGap, visit_until_gap},
     losses::Losses,
+    mail_writer::BATCH,
     removed_accounts::RemovedAccount,
     removed_mail::LastRecords,
     shard_view::{BackupView, LoadedRecords},
@@ -60,12 +61,12 @@ const READ_AHEAD_BYTES: u64 = 64 << 20;
 const FIRST_READ_AHEAD_BYTES: u64 = 4 << 20;
 
 /// Account directory of the backed-up cluster as of the restore's point in time.
-pub(super) struct DirectoryState<'a> {
+pub struct DirectoryState<'a> {
     view: &'a dyn ReadView,
     /// Backup to read from; `None` if the directory is already restored.
-    pub(super) source: Option<&'a dyn GroupSource>,
+    pub source: Option<&'a dyn GroupSource>,
     /// Gap in the archived log at which the replay of the directory stopped.
-    pub(super) gap: Option<LogGap>,
+    pub gap: Option<LogGap>,
     /// Accounts that were removed after the snapshot, in order.
     pub(super) removals: Vec<RemovedAccount>,
     /// Accounts in the later backups, which are read once for a whole domain.
@@ -74,14 +75,14 @@ pub(super) struct DirectoryState<'a> {
 
 impl<'a> DirectoryState<'a> {
     /// Wraps a directory that is already restored.
-    pub(super) fn of_view(view: &'a dyn ReadView) -> DirectoryState<'a> {
+    pub fn of_view(view: &'a dyn ReadView) -> DirectoryState<'a> {
         let last_records = OnceCell::new();
         DirectoryState { view, source: None, gap: None, removals: Vec::new(), last_records }
     }
 
     /// Rebuilds the account directory from the backup, and passes it to `read`. Fails on any
     /// damage.
-    pub(super) fn with<T>(
+    pub fn with<T>(
         source: &dyn GroupSource,
         read: impl FnOnce(&DirectoryState<'_>) -> Result<T, RestoreError>,
     ) -> Result<T, RestoreError> {
@@ -94,7 +95,7 @@ impl<'a> DirectoryState<'a> {
 
     /// Rebuilds the intact part of the account directory. [`DirectoryState::report`] reports the
     /// lost parts.
-    pub(super) fn salvage<T>(
+    pub fn salvage<T>(
         source: &dyn GroupSource,
         read: impl FnOnce(&DirectoryState<'_>) -> Result<T, RestoreError>,
     ) -> Result<T, RestoreError> {
@@ -180,20 +181,17 @@ impl<'a> DirectoryState<'a> {
     }
 
     /// Returns all accounts in the backed-up directory.
-    pub(super) fn accounts(&self) -> Result<Vec<AccountRecord>, RestoreError> {
+    pub fn accounts(&self) -> Result<Vec<AccountRecord>, RestoreError> {
         self.list(meta_list::accounts(None))
     }
 
     /// Account with this address.
-    pub(super) fn account(
-        &self,
-        address: &Address,
-    ) -> Result<Option<Box<AccountRecord>>, RestoreError> {
+    pub fn account(&self, address: &Address) -> Result<Option<Box<AccountRecord>>, RestoreError> {
         self.read(meta_query::account(address.clone()))
     }
 
     /// Runs a query against the directory.
-    pub(super) fn read<T>(&self, call: MetaQueryCall<T>) -> Result<T, RestoreError> {
+    pub fn read<T>(&self, call: MetaQueryCall<T>) -> Result<T, RestoreError> {
         Ok(call.decoder.decode(self.ask(&call.request)?)?)
     }
 
@@ -204,7 +202,7 @@ impl<'a> DirectoryState<'a> {
     }
 
     /// Reads all records of a list.
-    pub(super) fn list<T>(&self, listing: Listing<T>) -> Result<Vec<T>, RestoreError> {
+    pub fn list<T>(&self, listing: Listing<T>) -> Result<Vec<T>, RestoreError> {
         listing.read_all(|query| self.ask(query))
     }
 
@@ -215,13 +213,14 @@ impl<'a> DirectoryState<'a> {
 
 /// A mailbox as of the restore's point in time, with all or selected messages.
 #[derive(Clone)]
-pub(super) struct PastMailbox {
-    pub(super) info: MailboxInfo,
+pub struct PastMailbox {
+    /// Name, special use and counters.
+    pub info: MailboxInfo,
     pub(super) subscribed: bool,
     /// Rights that other users had to all of `messages`.
-    pub(super) acl: Vec<AclEntry>,
+    pub acl: Vec<AclEntry>,
     /// Messages in ascending UID order.
-    pub(super) messages: Vec<PastMessage>,
+    pub messages: Vec<PastMessage>,
 }
 
 /// Callback for a message and its stored form, which is `None` if the body is lost.
@@ -230,14 +229,21 @@ pub(super) type StoredMessageVisitor<'a> =
 
 /// A message as of the restore's point in time.
 #[derive(Clone)]
-pub(super) struct PastMessage {
-    pub(super) entry: MessageIndexEntry,
+pub struct PastMessage {
+    /// UID, ID, flags and dates.
+    pub entry: MessageIndexEntry,
     pub(super) detail: MessageDetail,
 }
 
 impl PastMessage {
-    pub(super) fn mark(&self) -> MessageMark {
-        MessageMark { id: self.entry.message.to_string(), digest: self.detail.hash.to_string() }
+    /// Describes the message for a plan.
+    pub fn copy(&self) -> Message {
+        Message {
+            id: self.entry.message,
+            body: self.detail.hash,
+            date: self.entry.internal_date,
+            is_marked_deleted: self.entry.flags.system.contains(SystemFlags::DELETED),
+        }
     }
 
     /// Size of the shared message body, without the per-delivery header fields.
@@ -306,22 +312,23 @@ fn address_text(address: &HeaderAddress) -> String {
 }
 
 /// An account of the backed-up cluster as of the restore's point in time.
-pub(super) struct AccountState<'a> {
+pub struct AccountState<'a> {
     view: &'a dyn ReadView,
     /// Backup underlying the view, if any.
     base: Option<&'a BackupView<'a>>,
-    pub(super) account: AccountId,
-    pub(super) replay: ReplayOutcome,
+    pub(crate) account: AccountId,
+    /// Problems and deletions that the replay has found.
+    pub replay: ReplayOutcome,
 }
 
 impl<'a> AccountState<'a> {
     /// Reads an account in a shard's state.
-    pub(super) fn of_view(view: &'a dyn ReadView, account: AccountId) -> AccountState<'a> {
+    pub fn of_view(view: &'a dyn ReadView, account: AccountId) -> AccountState<'a> {
         AccountState { view, base: None, account, replay: ReplayOutcome::default() }
     }
 
     /// Builds the account's state, and passes it to `read`. Fails on damage in its records or its log.
-    pub(super) fn with<T>(
+    pub fn with<T>(
         source: &dyn GroupSource,
         record: &AccountRecord,
         read: impl FnOnce(&AccountState<'_>) -> Result<T, RestoreError>,
@@ -342,7 +349,7 @@ impl<'a> AccountState<'a> {
 
     /// Builds the intact part of an account; [`ReplayOutcome::problems`] lists the lost parts. With
     /// `deleted_since`, also collects the messages deleted since that time.
-    pub(super) fn salvage<T>(
+    pub fn salvage<T>(
         source: &dyn GroupSource,
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,
@@ -386,7 +393,8 @@ impl<'a> AccountState<'a> {
         })
     }
 
-    pub(super) fn salvage_on_shard<T>(
+    /// Like [`AccountState::salvage`], but reads only the copy on this shard.
+    pub fn salvage_on_shard<T>(
         source: &dyn GroupSource,
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,
@@ -419,7 +427,7 @@ impl<'a> AccountState<'a> {
         }
     }
 
-    pub(super) fn read<T>(&self, call: ShardQueryCall<T>) -> Result<T, RestoreError> {
+    pub(crate) fn read<T>(&self, call: ShardQueryCall<T>) -> Result<T, RestoreError> {
         Ok(call.decoder.decode(self.ask(&call.request)?)?)
     }
 
@@ -450,14 +458,20 @@ impl<'a> AccountState<'a> {
         checked.map_err(|error| self.explain(error))
     }
 
+    /// Lower bound of the IDs of later messages; `None` unless the shard has all of the account.
+    pub fn next_id(&self) -> Result<Option<MessageId>, RestoreError> {
+        let counters = counters(self.view, self.account).map_err(|error| self.explain(error))?;
+        Ok(counters.map(|of| MessageId(of.next_id)))
+    }
+
     /// All mailboxes. An account that was never used has none.
-    pub(super) fn mailboxes(&self) -> Result<MailboxList, RestoreError> {
+    pub fn mailboxes(&self) -> Result<MailboxList, RestoreError> {
         Ok(self.read(shard_query::mailboxes(self.account))?.unwrap_or_default())
     }
 
     /// Returns the account's Sieve scripts with their texts, and its vacation and forwarding
     /// settings.
-    pub(super) fn sieve(&self) -> Result<SieveSnapshot, RestoreError> {
+    pub fn sieve(&self) -> Result<SieveSnapshot, RestoreError> {
         let sieve = self.read(shard_query::sieve(self.account, ScriptSelection::All))?;
         Ok(*sieve.unwrap_or_default())
     }
@@ -493,7 +507,7 @@ impl<'a> AccountState<'a> {
     }
 
     /// All mailboxes with their messages.
-    pub(super) fn contents(&self) -> Result<Vec<PastMailbox>, RestoreError> {
+    pub fn contents(&self) -> Result<Vec<PastMailbox>, RestoreError> {
         let list = self.mailboxes()?;
         let read = |info: MailboxInfo| {
             Ok(PastMailbox {
@@ -507,7 +521,7 @@ impl<'a> AccountState<'a> {
     }
 
     /// ACL of a mailbox.
-    pub(super) fn acl(&self, mailbox: MailboxId) -> Result<Vec<AclEntry>, RestoreError> {
+    pub fn acl(&self, mailbox: MailboxId) -> Result<Vec<AclEntry>, RestoreError> {
         self.read_mailbox(shard_query::access_list(self.account, MailboxRef::Id(mailbox)))
     }
 
@@ -523,7 +537,7 @@ impl<'a> AccountState<'a> {
     }
 
     /// Messages of a mailbox, ascending by UID.
-    pub(super) fn messages(&self, mailbox: &MailboxInfo) -> Result<Vec<PastMessage>, RestoreError> {
+    pub fn messages(&self, mailbox: &MailboxInfo) -> Result<Vec<PastMessage>, RestoreError> {
         self.messages_in(mailbox, UidSet::from_range(Uid::MIN..=Uid::MAX))
     }
 
@@ -622,7 +636,7 @@ impl<'a> AccountState<'a> {
         while !messages.is_empty() {
             let (now, later) = messages.split_at(self.read_ahead_up_to(messages, window)?);
             window = (4 * window).min(READ_AHEAD_BYTES);
-            for some in now.chunks(BATCH_MESSAGES.get()) {
+            for some in now.chunks(BATCH.get()) {
                 let mut signatures = self.signatures(mailbox, some)?;
                 for message in some {
                     let PastMessage { entry, detail } = message;
@@ -688,7 +702,7 @@ impl<'a> AccountState<'a> {
         let count = message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32);
         let call = shard_query::chunks(message.detail.hash, 0, count);
         let read = execute_query(self.view, 0, &call.request);
-        check_cold_read(self.view, &message.detail.hash, &read)?;
+
         let chunks = match read {
             Ok(answer) => call.decoder.decode(answer)?,
             Err(KvError::Damaged(_)) => None,

@@ -8,9 +8,9 @@ use mailrook_store_api::{
     shard::{MailboxInfo, SERVER_MAILBOX_ID},
 };
 
-use super::{error::RestoreError, mail_transfer::MailTransfer};
+use super::{error::RestoreError, mail_writer::MailWriter};
 
-impl MailTransfer<'_, '_> {
+impl MailWriter<'_, '_> {
     /// Copies the annotations of a backed-up mailbox to the named one or, without `mailbox`, those
     /// of the account.
     pub(super) fn restore_annotations(

@@ -6,17 +6,17 @@ use std::ops::ControlFlow;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{RestoreStep, counted, restore_calls};
+use mailrook_migrate_mailbox::{Destination, UidChoice};
 
 use super::{
     account_state::{PastMailbox, PastMessage},
-    batch::MessageBatch,
     error::RestoreError,
-    mail_transfer::MailTransfer,
+    mail_writer::MailWriter,
 };
 
-impl MailTransfer<'_, '_> {
+impl MailWriter<'_, '_> {
     /// Repairs the damaged live copies of the selected messages, and of kept mail from their folders.
-    pub(super) fn repair_bodies(&mut self, had: &[PastMailbox]) -> Result<(), RestoreError> {
+    pub fn repair_bodies(&mut self, had: &[PastMailbox]) -> Result<(), RestoreError> {
         if self.target.server.has_damage()? == Some(false) {
             return Ok(());
         }
@@ -65,17 +65,17 @@ impl MailTransfer<'_, '_> {
 
     /// Returns true if the message is readable afterwards or, in a dry run, is in the backup.
     fn repair(&self, mailbox: &PastMailbox, message: &PastMessage) -> Result<bool, RestoreError> {
-        let mut batch = MessageBatch::for_repair(&self.target.address);
+        let mut intact = None;
         self.state.visit_stored(mailbox.info.status.id, &[message], &mut |_, stored| {
-            if let Some(stored) = stored {
-                batch.push(message.entry.uid, stored);
-            }
+            intact = stored;
             Ok(ControlFlow::Continue(()))
         })?;
-        if batch.is_empty() || self.restore.dry_run {
-            return Ok(!batch.is_empty());
-        }
-        batch.encode()?.send(self.target.server)?;
+        let Some(stored) = intact.take_if(|_| !self.restore.dry_run) else {
+            return Ok(intact.is_some());
+        };
+        let batch = vec![(UidChoice::Keep(message.entry.uid), stored)];
+        self.target
+            .mail(|mail| async move { mail.add_stored(Destination::Repair, batch).await })?;
         Ok(self.find_damaged(&[message])?.is_empty())
     }
 }

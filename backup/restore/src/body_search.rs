@@ -21,7 +21,7 @@ use super::{error::RestoreError, source::RecordVisitor};
 const FAILED_LOOKUPS_MAX: usize = 50_000;
 
 /// Body that matches its hash.
-pub(super) struct IntactBody {
+pub struct IntactBody {
     pub(super) chunks: Vec<BodyChunk>,
     pub(super) raw: Vec<u8>,
 }

@@ -66,26 +66,29 @@ const COMMANDS_AT_ONCE: BatchSize = BatchSize::new(512);
 
 /// Outbound message that is held in a restored queue, because it may have been sent since the
 /// backup.
-pub(super) struct HeldJob {
+pub struct HeldJob {
+    /// Shard whose queue has it.
     pub shard: ShardId,
+    /// The job.
     pub job: DeliveryJobInfo,
 }
 
 /// Callback that reports import progress.
-pub(super) type Progress<'a> = &'a dyn Fn(&str);
+pub type Progress<'a> = &'a dyn Fn(&str);
 
 /// Callback for damage in the backup, called before anything that depends on the damage is stored.
 pub(super) type DamageHook<'a> = &'a dyn Fn() -> Result<(), RestoreError>;
 
 /// Last changes to the imported groups.
-pub(super) struct Sealing {
+pub struct Sealing {
     /// Number of times that UIDs and IDs are skipped.
     pub skips: u32,
+    /// Cluster that the directory is for.
     pub directory: DirectorySealing,
 }
 
 /// Cluster that the imported directory is for.
-pub(super) enum DirectorySealing {
+pub enum DirectorySealing {
     /// One that begins with this machine.
     NewCluster,
     /// Another one, which keeps its nodes and CAs.
@@ -111,7 +114,7 @@ struct ShardDamage {
 ///
 /// An import must not be resumed after `on_damage` was called, because the list of losses is kept
 /// only by the run that found them.
-pub(super) fn import_cluster(
+pub fn import_cluster(
     import: &DataDirImport,
     source: &dyn GroupSource,
     progress: Progress<'_>,
@@ -182,7 +185,7 @@ pub(super) fn import_cluster(
 }
 
 /// Prepares a shard for startup without any data.
-pub(super) fn seal_empty(group: &GroupImport) -> Result<(), RestoreError> {
+pub fn seal_empty(group: &GroupImport) -> Result<(), RestoreError> {
     if group.stage() == ImportStage::Records {
         // Log time must not begin in 1970, because UIDVALIDITY follows it.
         let start = ImportPosition { time_ms: Timestamp::now().0, ..ImportPosition::default() };
@@ -651,7 +654,7 @@ fn seal_shard(
 }
 
 /// Encodes the commands that hold jobs from a backup. Jobs that are already held keep their reason.
-pub(super) fn hold_commands(
+pub fn hold_commands(
     jobs: &[DeliveryJobInfo],
     since: Timestamp,
     has_reasons: bool,
@@ -692,7 +695,7 @@ pub(super) fn records_hold_reasons(import: &DataDirImport) -> Result<bool, Resto
 
 /// Returns up to `limit` jobs that the restore holds, and their total number. Where holds record no
 /// reason, these are all jobs.
-pub(super) fn held_jobs(
+pub fn held_jobs(
     import: &DataDirImport,
     limit: usize,
 ) -> Result<(Vec<HeldJob>, usize), RestoreError> {

@@ -17,8 +17,10 @@ pub(super) type LogTail<'a> =
     &'a dyn Fn(ShardId, LogAnchor) -> Result<Vec<ImportedEntry>, RestoreError>;
 
 /// A backup with the survivors' logs.
-pub(super) struct ContinuedSource<'a> {
+pub struct ContinuedSource<'a> {
+    /// The backup.
     pub source: &'a dyn GroupSource,
+    /// Reader of the survivors' logs.
     pub tail: LogTail<'a>,
 }
 

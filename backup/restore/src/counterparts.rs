@@ -27,7 +27,7 @@ pub(super) enum Recipients {
 }
 
 /// Lookup of counterparts in the directory of a restore.
-pub(super) struct Counterparts<'a> {
+pub struct Counterparts<'a> {
     restore: &'a AccountRestore<'a>,
     names: CurrentNames,
     /// Recipient delimiters at the time of the backup.
@@ -37,7 +37,8 @@ pub(super) struct Counterparts<'a> {
 }
 
 impl<'a> Counterparts<'a> {
-    pub(super) fn load(restore: &'a AccountRestore<'a>) -> Result<Counterparts<'a>, RestoreError> {
+    /// Prepares the lookup.
+    pub fn load(restore: &'a AccountRestore<'a>) -> Result<Counterparts<'a>, RestoreError> {
         Ok(Counterparts {
             restore,
             names: CurrentNames::load(restore.directory, restore.live)?,
@@ -47,7 +48,7 @@ impl<'a> Counterparts<'a> {
     }
 
     /// Current address of a backed-up account; `None` if it is gone.
-    pub(super) fn account(&self, id: AccountId) -> Result<Option<Address>, RestoreError> {
+    pub fn account(&self, id: AccountId) -> Result<Option<Address>, RestoreError> {
         let AccountRestore { directory, live, server, .. } = *self.restore;
         let Some(record) = directory.read(meta_query::account_by_id(id))? else {
             return Ok(None);
@@ -75,7 +76,7 @@ impl<'a> Counterparts<'a> {
 
     /// Like [`Counterparts::bound_target`], for a target that the backup knows only by address.
     /// Remote addresses stay as they are, and so does an alias unless an account has replaced it.
-    pub(super) fn target(&self, target: &Address) -> Result<Option<Address>, RestoreError> {
+    pub fn target(&self, target: &Address) -> Result<Option<Address>, RestoreError> {
         let address = self.names.address(target);
         let splits = self.delimiters.splits(&address).into_iter();
         let splits = splits.map(|(user, detail)| (user, Some(detail.to_owned())));

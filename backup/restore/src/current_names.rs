@@ -15,10 +15,11 @@ use super::{
 
 /// Maps each renamed domain, and each current or former alias domain, to its current primary
 /// domain.
-pub(super) struct CurrentNames(HashMap<Domain, Domain>);
+pub struct CurrentNames(HashMap<Domain, Domain>);
 
 impl CurrentNames {
-    pub(super) fn load(
+    /// Compares the domains of both directories.
+    pub fn load(
         directory: &DirectoryState<'_>,
         live: &LiveDirectory,
     ) -> Result<CurrentNames, RestoreError> {
@@ -32,15 +33,16 @@ impl CurrentNames {
         Ok(CurrentNames(primaries))
     }
 
-    pub(super) fn domain(&self, domain: &Domain) -> Domain {
+    pub(crate) fn domain(&self, domain: &Domain) -> Domain {
         self.0.get(domain).unwrap_or(domain).clone()
     }
 
-    pub(super) fn address(&self, address: &Address) -> Address {
+    pub(crate) fn address(&self, address: &Address) -> Address {
         Address { local: address.local.clone(), domain: self.domain(&address.domain) }
     }
 
-    pub(super) fn subject(&self, subject: &PolicySubject) -> PolicySubject {
+    /// Translates the owner or target of a policy.
+    pub fn subject(&self, subject: &PolicySubject) -> PolicySubject {
         match subject {
             PolicySubject::Domain(domain) => PolicySubject::Domain(self.domain(domain)),
             PolicySubject::Alias(alias) => PolicySubject::Alias(self.address(alias)),
@@ -64,7 +66,7 @@ impl CurrentNames {
     }
 
     /// Rewrites a backed-up account's address to its current domain.
-    pub(super) fn record(&self, mut record: AccountRecord) -> AccountRecord {
+    pub fn record(&self, mut record: AccountRecord) -> AccountRecord {
         record.address = self.address(&record.address);
         record
     }

@@ -10,11 +10,10 @@ use mailrook_store_api::shard::{
     AccountCommand, AccountOperation, AclEntry, AdoptionChange, AdoptionOperation, MailboxInfo,
     effective_rights,
 };
-use mailrook_types::{MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
+use mailrook_types::{BlobHash, MailboxId, MailboxName, MessageId, SpecialUse, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
-    comparison::MessageMark,
     error::RestoreError,
     offline_commands::commit,
 };
@@ -148,7 +147,7 @@ impl Deletions {
     /// Returns the messages present at the `end` of the replay that only happen to be identical to
     /// a deleted one, such as a repeated alert. Restored copies are excluded: they have the
     /// original's date, and were saved after the deletion.
-    pub(super) fn lookalikes(&self, end: &[PastMailbox]) -> HashSet<MessageMark> {
+    pub(super) fn lookalikes(&self, end: &[PastMailbox]) -> HashSet<(MessageId, BlobHash)> {
         let deleted = self.contents(end);
         let mut ids = HashSet::new();
         let mut dates: HashMap<_, HashSet<i64>> = HashMap::new();
@@ -166,7 +165,7 @@ impl Deletions {
             })
         };
         let messages = end.iter().flat_map(|mailbox| &mailbox.messages);
-        messages.filter(is_lookalike).map(PastMessage::mark).collect()
+        messages.filter(is_lookalike).map(|of| (of.entry.message, of.detail.hash)).collect()
     }
 
     /// Returns the messages that are deleted or in the trash at the `end` of the replay, grouped by

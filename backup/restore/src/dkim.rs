@@ -12,10 +12,7 @@ use super::{
 };
 
 /// Stores the keys of a domain that is about to be added. Returns false if it had none.
-pub(super) fn restore_keys(
-    restore: &AccountRestore<'_>,
-    domain: &Domain,
-) -> Result<bool, RestoreError> {
+pub fn restore_keys(restore: &AccountRestore<'_>, domain: &Domain) -> Result<bool, RestoreError> {
     let setting = meta_query::setting(DomainDkimKeys::setting_name(domain));
     let Some(stored) = restore.directory.read(setting)? else {
         return Ok(false);

@@ -4,14 +4,13 @@ use std::fmt::Display;
 
 use mailrook_admin_api::AdminClientError;
 use mailrook_backup::BackupError;
-use mailrook_kv::{KvError, ReadView};
-use mailrook_mailbox::cold::body_parts;
-use mailrook_types::{BlobHash, UnexpectedReply};
+use mailrook_migrate_mailbox::MailError;
+use mailrook_types::UnexpectedReply;
 use thiserror::Error;
 
 /// Failure of a restore, or of one of its items.
 #[derive(Debug, Error)]
-pub(super) enum RestoreError {
+pub enum RestoreError {
     /// Part of the backup is corrupt or missing. The restore lists the loss, and continues.
     #[error("{0}")]
     Damaged(String),
@@ -26,26 +25,14 @@ pub(super) enum RestoreError {
     Failed(String),
 }
 
-pub(super) fn damaged(cause: impl Display) -> RestoreError {
+/// Creates a [`RestoreError::Damaged`].
+pub fn damaged(cause: impl Display) -> RestoreError {
     RestoreError::Damaged(cause.to_string())
 }
 
-pub(super) fn failed(cause: impl Display) -> RestoreError {
+/// Creates a [`RestoreError::Failed`].
+pub fn failed(cause: impl Display) -> RestoreError {
     RestoreError::Failed(cause.to_string())
-}
-
-/// Fails with [`RestoreError::Unavailable`] if the cold tier may be the cause of a failed read of a
-/// body. Otherwise a merge would give the message up as damaged.
-pub(super) fn check_cold_read<T>(
-    view: &dyn ReadView,
-    hash: &BlobHash,
-    read: &Result<T, KvError>,
-) -> Result<(), RestoreError> {
-    let Err(KvError::Engine(cause)) = read else { return Ok(()) };
-    match body_parts(view, hash).unwrap_or_default().iter().any(|part| part.location.is_some()) {
-        true => Err(RestoreError::Unavailable(cause.clone())),
-        false => Ok(()),
-    }
 }
 
 impl From<BackupError> for RestoreError {
@@ -83,6 +70,18 @@ impl From<AdminClientError> for RestoreError {
             AdminClientError::Unreachable { .. } | AdminClientError::Unavailable(_) => {
                 RestoreError::Unavailable(error.to_string())
             }
+        }
+    }
+}
+
+impl From<MailError> for RestoreError {
+    fn from(error: MailError) -> RestoreError {
+        match error {
+            // A folder may just have been renamed, and the next run finds it.
+            MailError::Unavailable(_) | MailError::NoSuchFolder => {
+                RestoreError::Unavailable(error.to_string())
+            }
+            _ => RestoreError::Refused(error.to_string()),
         }
     }
 }

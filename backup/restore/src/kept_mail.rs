@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_admin_api::counted;
+use mailrook_migrate_mailbox::{Destination, UidChoice};
+use mailrook_restore_plan::LiveMail;
 use mailrook_store_api::shard::{
     KEPT_MAILBOX_ID, KeptKind, MailboxInfo, MailboxRef, RetentionState, retention_call,
 };
@@ -13,21 +15,20 @@ use mailrook_types::{SpecialUse, Uid, UidSet};
 
 use super::{
     account_state::{AccountState, PAGE, PastMailbox, PastMessage},
-    batch::MessageBatch,
     error::RestoreError,
-    mail_transfer::MailTransfer,
+    mail_writer::MailWriter,
     removed_mail::RemovedBodies,
 };
 
 impl AccountState<'_> {
     /// Retention of the account, which is the default if the shard lacks the account.
-    pub(super) fn retention(&self) -> Result<RetentionState, RestoreError> {
+    pub fn retention(&self) -> Result<RetentionState, RestoreError> {
         Ok(self.read(retention_call::state(self.account))?.unwrap_or_default())
     }
 
     /// Lists the kept mail. In a state [of a view](AccountState::of_view), the latest deletions are
     /// missing until [`finish_purges`](mailrook_mailbox::finish_purges) has run on that view.
-    pub(super) fn kept(&self) -> Result<Vec<PastMailbox>, RestoreError> {
+    pub fn kept(&self) -> Result<Vec<PastMailbox>, RestoreError> {
         let Some(mut info) = self.mailboxes()?.mailboxes.pop() else {
             return Ok(Vec::new());
         };
@@ -61,7 +62,7 @@ impl AccountState<'_> {
     ///
     /// `has_new_legal_hold` adds the mail in folders, because the live site did not know of that
     /// legal hold, and may have deleted the mail for good.
-    pub(super) fn mail_to_keep(
+    pub fn mail_to_keep(
         &self,
         has_new_legal_hold: bool,
         removed: &RemovedBodies,
@@ -82,15 +83,15 @@ impl AccountState<'_> {
     }
 }
 
-impl MailTransfer<'_, '_> {
-    /// Marks the removed bodies in the account, and adds the `wanted` messages as kept mail. Unless
-    /// the account `is_new`, leaves out those whose bytes it has, in a folder or kept.
-    pub(super) fn restore_kept(
+impl MailWriter<'_, '_> {
+    /// Marks the removed bodies in the account, and adds the `wanted` messages as kept mail, except
+    /// those whose bytes are in `live`.
+    pub fn restore_kept(
         &mut self,
         wanted: Vec<PastMailbox>,
-        is_new: bool,
+        live: &LiveMail,
     ) -> Result<(), RestoreError> {
-        match self.send_kept(wanted, is_new) {
+        match self.send_kept(wanted, live) {
             Err(RestoreError::Refused(why)) => self.report.losses.push(format!("kept mail: {why}")),
             sent => sent?,
         }
@@ -100,23 +101,22 @@ impl MailTransfer<'_, '_> {
     fn send_kept(
         &mut self,
         mut wanted: Vec<PastMailbox>,
-        is_new: bool,
+        live: &LiveMail,
     ) -> Result<(), RestoreError> {
         let dry_run = self.restore.dry_run;
         // The marks come first, because they hide removed mail from its owner.
-        if !dry_run && !self.removed.is_empty() {
-            self.target.mark_removed(&(self.removed - &self.target.removed_bodies()?))?;
+        if !dry_run && !live.removed.is_empty() {
+            self.target.mark_removed(&(&live.removed - &self.target.removed_bodies()?))?;
         }
-        if !is_new && !wanted.is_empty() {
-            let present = self.target.list_digests()?;
-            retain_messages(&mut wanted, |of| !present.contains(&of.detail.hash.to_string()));
-        }
+        let present: HashSet<_> = live.messages().map(|of| of.body).collect();
+        retain_messages(&mut wanted, |of| !present.contains(&of.detail.hash));
         let mut count = 0;
-        for PastMailbox { info, messages, .. } in &wanted {
-            count += messages.len();
+        for past in &wanted {
+            count += past.messages.len();
             if !dry_run {
-                let new_batch = || MessageBatch::for_kept(&self.target.address, kept_target(info));
-                let (_, lost) = self.send(info, &new_batch, &Vec::from_iter(messages))?;
+                let is_draft = is_drafts(&past.info);
+                let to = Destination::Kept { folder: past.info.name.clone(), is_draft };
+                let (_, lost) = self.send(past, to, &|of| UidChoice::Keep(of.entry.uid))?;
                 count -= lost.len();
                 self.report.losses.extend(lost);
             }
@@ -133,12 +133,15 @@ impl MailTransfer<'_, '_> {
 
 /// Target under which the messages of a mailbox become kept mail.
 pub(super) fn kept_target(info: &MailboxInfo) -> MailboxRef {
-    let is_draft = info.special_use == Some(SpecialUse::Drafts);
-    MailboxRef::Kept { folder: info.name.clone(), is_draft }
+    MailboxRef::Kept { folder: info.name.clone(), is_draft: is_drafts(info) }
+}
+
+fn is_drafts(info: &MailboxInfo) -> bool {
+    info.special_use == Some(SpecialUse::Drafts)
 }
 
 /// Leaves only the wanted messages, and the mailboxes that have some.
-pub(super) fn retain_messages(
+pub fn retain_messages(
     mailboxes: &mut Vec<PastMailbox>,
     mut is_wanted: impl FnMut(&PastMessage) -> bool,
 ) {

@@ -33,17 +33,17 @@ use super::{
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lease that is renewed until it is dropped.
-pub(super) struct RestoreLease {
+pub struct RestoreLease {
     monitor: Arc<RestoreMonitor>,
     /// Thread that renews the lease until the sender is dropped, and then releases it.
     renewal: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
     /// True if another running restore had the lease first.
-    pub(super) has_waited: bool,
+    pub has_waited: bool,
 }
 
 impl RestoreLease {
     /// Waits for the lease, and tells `warn` if that takes time.
-    pub(super) fn acquire(
+    pub fn acquire(
         server: &AdminConnection,
         warn: &dyn Fn(&str),
     ) -> Result<RestoreLease, RestoreError> {
@@ -83,7 +83,7 @@ impl RestoreLease {
     }
 
     /// Tells whether a write may begin.
-    pub(super) fn monitor(&self) -> &RestoreMonitor {
+    pub fn monitor(&self) -> &RestoreMonitor {
         &self.monitor
     }
 

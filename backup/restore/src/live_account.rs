@@ -1,20 +1,24 @@
 //! Account in the running cluster that receives restored mail.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminCall, AdminRequest, LifecycleRequest, MailboxInfo, MailboxShare, Pages, PasswordScope,
-    QUOTA_UNLIMITED, RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
+    AdminCall, AdminRequest, LifecycleRequest, MailboxShare, PasswordScope, QUOTA_UNLIMITED,
+    RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
 };
 use mailrook_admin_host::RestoreMonitor;
-use mailrook_store_api::meta::{AccountRecord, CredentialScope, SecondFactor, meta_query};
-use mailrook_types::Address;
+use mailrook_migrate_mailbox::{AccountMail, Folder, MailError};
+use mailrook_restore_plan::{self as plan, LiveMail};
+use mailrook_store_api::{
+    meta::{AccountRecord, CredentialScope, SecondFactor, meta_query},
+    shard::KEPT_MAILBOX_ID,
+};
+use mailrook_types::{Address, SpecialUse};
 
 use super::{
     account_state::DirectoryState,
     admin_connection::AdminConnection,
-    comparison::{MessageMark, PresentMessages},
     error::RestoreError,
     live_directory::{LiveDirectory, origin, staging_address},
     observer::RestoreObserver,
@@ -25,23 +29,25 @@ use super::{
 pub(super) const UNFINISHED: &str = " (being restored)";
 
 /// Account in the running cluster.
-pub(super) struct LiveAccount<'c> {
-    pub(super) server: &'c AdminConnection,
+pub struct LiveAccount<'c> {
+    /// The running cluster.
+    pub server: &'c AdminConnection,
     /// The account's address, or a staging address while a removed account is being restored.
-    pub(super) address: Address,
-    pub(super) mailboxes: BTreeSet<String>,
+    pub address: Address,
+    /// Folders by name, once they are listed.
+    pub folders: BTreeMap<String, Folder>,
     /// Holder of the lease; `None` in a dry run.
-    pub(super) monitor: Option<&'c RestoreMonitor>,
+    pub monitor: Option<&'c RestoreMonitor>,
 }
 
 impl<'c> LiveAccount<'c> {
     /// Creates a handle without loading any state.
-    pub(super) fn new(address: Address, server: &'c AdminConnection) -> LiveAccount<'c> {
-        LiveAccount { server, address, mailboxes: BTreeSet::new(), monitor: None }
+    pub fn new(address: Address, server: &'c AdminConnection) -> LiveAccount<'c> {
+        LiveAccount { server, address, folders: BTreeMap::new(), monitor: None }
     }
 
     /// Recreates a removed account under its staging address, with login disabled.
-    pub(super) fn stage(
+    pub fn stage(
         directory: &DirectoryState<'_>,
         live: &LiveDirectory,
         record: &AccountRecord,
@@ -74,13 +80,13 @@ impl<'c> LiveAccount<'c> {
         })?;
         let defer = restore_calls::defer(account.address.clone(), record.address.clone());
         server.send(defer)?;
-        account.list_mailboxes()?;
+        account.list_folders()?;
         Ok(account)
     }
 
     /// Activates a staging account: sets its quota and any external back end, enables login, and
     /// renames it to its real address.
-    pub(super) fn publish(
+    pub fn publish(
         &self,
         record: &AccountRecord,
         observer: &dyn RestoreObserver,
@@ -109,7 +115,7 @@ impl<'c> LiveAccount<'c> {
     }
 
     /// Removes a staged account.
-    pub(super) fn remove(&self) -> Result<(), RestoreError> {
+    pub fn remove(&self) -> Result<(), RestoreError> {
         let address = self.address.clone();
         self.server.send(AdminRequest::account_remove(address, Vec::new())).map(drop)
     }
@@ -126,18 +132,18 @@ impl<'c> LiveAccount<'c> {
     }
 
     /// Sends a call, unless this restore has lost its lease.
-    pub(super) fn call<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
+    pub fn call<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
         self.check_lease()?;
         self.server.send(call)
     }
 
     /// Sends a step that has no result.
-    pub(super) fn step(&self, step: RestoreStep) -> Result<(), RestoreError> {
+    pub fn step(&self, step: RestoreStep) -> Result<(), RestoreError> {
         self.call(AdminRequest::restore(self.address.clone(), step)).map(drop)
     }
 
     /// Returns the shares of an existing mailbox, and those of the whole account.
-    pub(super) fn shares(
+    pub fn shares(
         &self,
         mailbox: &str,
     ) -> Result<(Vec<MailboxShare>, Vec<MailboxShare>), RestoreError> {
@@ -146,47 +152,44 @@ impl<'c> LiveAccount<'c> {
         Ok(shares.partition(|share| share.mailbox == mailbox))
     }
 
-    /// Reads the mailboxes, and keeps their names.
-    pub(super) fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, RestoreError> {
-        let (_, mailboxes) = self.server.send(AdminRequest::mailbox_list(self.address.clone()))?;
-        self.mailboxes = mailboxes.iter().map(|info| info.name.clone()).collect();
-        Ok(mailboxes)
+    /// Runs calls to the account's mail, unless this restore has lost its lease.
+    pub fn mail<T, F>(&self, calls: impl FnOnce(AccountMail) -> F) -> Result<T, RestoreError>
+    where
+        F: Future<Output = Result<T, MailError>>,
+    {
+        self.check_lease()?;
+        self.server.mail(&self.address, calls)
     }
 
-    /// Lists the mailboxes and their messages, optionally limited to one folder.
-    pub(super) fn list_messages(
-        &mut self,
-        folder: Option<&str>,
-    ) -> Result<PresentMessages, RestoreError> {
-        let mut present = PresentMessages::default();
-        for mailbox in self.list_mailboxes()? {
-            let is_outside = folder.is_some_and(|folder| !is_within(&mailbox.name, folder));
-            if is_outside || mailbox.name.ends_with(UNFINISHED) {
-                continue;
+    /// Reads [`LiveAccount::folders`].
+    pub fn list_folders(&mut self) -> Result<(), RestoreError> {
+        let list = self.mail(|mail| async move { mail.folders().await })?;
+        self.folders = list.folders.into_iter().map(|of| (of.name.to_string(), of)).collect();
+        Ok(())
+    }
+
+    /// Lists the messages of the listed folders, optionally only below one, and the kept mail if
+    /// `with_kept`. In this order, a message that is deleted meanwhile is still found.
+    pub fn list_mail(
+        &self,
+        parent: Option<&str>,
+        with_kept: bool,
+    ) -> Result<LiveMail, RestoreError> {
+        let copies = |id| self.mail(|mail| async move { mail.copies(id).await });
+        let mut live = LiveMail::default();
+        for (name, folder) in &self.folders {
+            if parent.is_none_or(|parent| is_within(name, parent)) && !name.ends_with(UNFINISHED) {
+                live.folders.push(plan::Folder {
+                    name: folder.name.clone(),
+                    is_trash: folder.special_use == Some(SpecialUse::Trash),
+                    messages: copies(folder.id)?,
+                });
             }
-            let first = restore_calls::list(self.address.clone(), mailbox.name.clone(), None);
-            let (mut marks, mut pages) = (Vec::new(), Pages::new(first));
-            self.check_lease()?;
-            while let Some(page) = self.server.next_page(&mut pages)? {
-                self.check_lease()?;
-                marks.extend(
-                    page.into_iter()
-                        .map(|message| MessageMark { id: message.id, digest: message.digest }),
-                );
-            }
-            let is_trash = mailbox.special_use.as_deref() == Some("\\Trash");
-            present.add(&mailbox.name, is_trash, marks);
         }
-        Ok(present)
-    }
-
-    /// Lists the digests of all messages, in folders or kept.
-    pub(super) fn list_digests(&mut self) -> Result<HashSet<String>, RestoreError> {
-        // In this order, a message that is deleted meanwhile is still found.
-        let mut digests = self.list_messages(None)?.into_digests();
-        let kept = self.server.collect(restore_calls::list_kept(self.address.clone(), None))?;
-        digests.extend(kept.into_iter().map(|message| message.digest));
-        Ok(digests)
+        if with_kept {
+            live.kept = copies(KEPT_MAILBOX_ID)?;
+        }
+        Ok(live)
     }
 }
 

@@ -12,7 +12,7 @@ use super::{admin_connection::AdminConnection, error::RestoreError};
 
 /// Snapshot of the running cluster's account directory. Addresses in keys are lowercase.
 #[derive(Default)]
-pub(super) struct LiveDirectory {
+pub struct LiveDirectory {
     accounts: HashMap<Address, AccountInfo>,
     /// Address of each account by account id, for lookups in `accounts`.
     addresses: HashMap<String, Address>,
@@ -28,7 +28,8 @@ pub(super) struct LiveDirectory {
 }
 
 impl LiveDirectory {
-    pub(super) fn load(server: &AdminConnection) -> Result<LiveDirectory, RestoreError> {
+    /// Reads the directory.
+    pub fn load(server: &AdminConnection) -> Result<LiveDirectory, RestoreError> {
         let mut live = LiveDirectory::default();
         for info in server.collect(AdminRequest::domain_list(None, None))? {
             let primary = info.alias_of.map(|primary| (info.domain.clone(), primary));
@@ -66,7 +67,8 @@ impl LiveDirectory {
         self.primaries.get(domain).unwrap_or(domain)
     }
 
-    pub(super) fn account(&self, address: &Address) -> Option<&AccountInfo> {
+    /// Finds an account by its address in any of its domains.
+    pub fn account(&self, address: &Address) -> Option<&AccountInfo> {
         let mut address = address.to_lowercase();
         if !self.accounts.contains_key(&address) {
             address.domain = self.primary_domain(&address.domain).clone();
@@ -79,13 +81,13 @@ impl LiveDirectory {
     }
 
     /// True if the backed-up account itself still exists.
-    pub(super) fn has_original(&self, record: &AccountRecord) -> bool {
+    pub fn has_original(&self, record: &AccountRecord) -> bool {
         let same = self.account_by_id(&record.id.to_string());
         same.is_some_and(|account| is_same_account(account, record))
     }
 
     /// Targets of an alias.
-    pub(super) fn alias(&self, address: &Address) -> Option<&[Address]> {
+    pub fn alias(&self, address: &Address) -> Option<&[Address]> {
         self.aliases.get(&address.to_lowercase()).map(Vec::as_slice)
     }
 
@@ -93,7 +95,8 @@ impl LiveDirectory {
         self.default_aliases.contains(&address.to_lowercase())
     }
 
-    pub(super) fn has_domain(&self, domain: &Domain) -> bool {
+    /// True if the cluster has this domain, or this alias domain.
+    pub fn has_domain(&self, domain: &Domain) -> bool {
         self.domains.contains_key(domain)
     }
 
@@ -107,7 +110,7 @@ impl LiveDirectory {
     /// # Errors
     /// Fails if the account was removed, and its address now belongs to another account or an
     /// alias.
-    pub(super) fn locate(
+    pub fn locate(
         &self,
         record: &AccountRecord,
         server: &AdminConnection,
@@ -151,7 +154,7 @@ impl LiveDirectory {
 
 /// True if the live and the backed-up account are the same. The ID alone could match an account of
 /// another cluster.
-pub(super) fn is_same_account(live: &AccountInfo, past: &AccountRecord) -> bool {
+pub fn is_same_account(live: &AccountInfo, past: &AccountRecord) -> bool {
     live.id == past.id.to_string() && live.created == past.created.rfc3339()
 }
 
@@ -168,12 +171,12 @@ pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, Restore
 }
 
 /// True for an address created by [`staging_address`].
-pub(super) fn is_staging_address(address: &Address) -> bool {
+pub fn is_staging_address(address: &Address) -> bool {
     address.to_string().starts_with(RESTORE_STAGING_PREFIX)
 }
 
 /// Address that stands for the whole site in restore steps and in the audit log.
-pub(super) fn site_subject() -> Address {
+pub fn site_subject() -> Address {
     Address::parse("recover@site.invalid").expect("this is a valid address")
 }
 

@@ -26,10 +26,11 @@ use super::{
 };
 
 /// First range of missing or damaged entries in a log.
-pub(super) struct LogGap {
+pub struct LogGap {
     /// Last entry before the gap.
     pub(super) position: ImportPosition,
-    pub(super) cause: String,
+    /// Description of the damage.
+    pub cause: String,
 }
 
 impl LogGap {
@@ -68,7 +69,7 @@ impl LogGap {
 }
 
 /// Visits the entries after `start`, and returns the gap if it stops at one.
-pub(super) fn visit_until_gap(
+pub fn visit_until_gap(
     source: &dyn GroupSource,
     shard: ShardId,
     start: ImportPosition,
@@ -120,7 +121,7 @@ pub(super) fn visit_additions(
 }
 
 /// Decodes the command in a shard's log entry, if there is one.
-pub(super) fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, RestoreError> {
+pub fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, RestoreError> {
     let command = (!entry.command.is_empty()).then(|| ShardCommand::decode(&entry.command));
     command.transpose().map_err(|error| RestoreError::Damaged(error.to_string()))
 }

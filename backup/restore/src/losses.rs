@@ -9,13 +9,14 @@ use super::error::RestoreError;
 
 /// Data that could not be restored, grouped by account, shard or the directory.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Losses(BTreeMap<String, Vec<String>>);
+pub struct Losses(BTreeMap<String, Vec<String>>);
 
 impl Losses {
     /// Label under which lost accounts, passwords, aliases and settings are reported.
     pub(super) const DIRECTORY: &str = "directory";
 
-    pub(super) fn add(&mut self, owner: impl Display, loss: impl Into<String>) {
+    /// Adds a loss of an account, a shard or the directory.
+    pub fn add(&mut self, owner: impl Display, loss: impl Into<String>) {
         self.0.entry(owner.to_string()).or_default().push(loss.into());
     }
 
@@ -25,7 +26,8 @@ impl Losses {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// True if nothing is lost.
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -34,7 +36,7 @@ impl Losses {
     }
 
     /// Formats the losses as the last section of a report; empty if nothing is lost.
-    pub(super) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         if self.is_empty() {
             return String::new();
         }

@@ -6,7 +6,7 @@ use mailrook_types::Domain;
 use super::account_report::AccountReport;
 
 /// Receiver of a restore's events. The restore of a folder reports only progress.
-pub(super) trait RestoreObserver {
+pub trait RestoreObserver {
     /// Replaces the description of the current step.
     fn progress(&self, text: &str);
 

@@ -110,6 +110,6 @@ pub(super) fn read_queue<T>(
 }
 
 /// Converts a mismatched answer for the callers of a state machine, which expect its errors.
-pub(super) fn damaged(error: UnexpectedReply) -> KvError {
+pub fn damaged(error: UnexpectedReply) -> KvError {
     KvError::Damaged(error.to_string())
 }

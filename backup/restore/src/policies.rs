@@ -139,7 +139,7 @@ pub(super) fn restore_domain_policies(
 
 /// Restores the records of these kinds that refer only to the subject `past`, which has just been
 /// recreated as `now`. Returns a note for each, in which the subject is called `name`.
-pub(super) fn restore_own_policies(
+pub fn restore_own_policies(
     restore: &AccountRestore<'_>,
     user: &Address,
     (past, now): (PolicySubject, RestoredSubject),
@@ -367,7 +367,7 @@ fn former_address(kind: PolicyKind, value: &[u8]) -> Option<Address> {
 }
 
 /// Describes a policy record, such as `send-as grant of info@example.org for ann@example.org`.
-pub(super) fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> String {
+pub fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> String {
     // The record of a former address is named by a digest.
     let address = former_address(kind, value).map(|address| address.to_string());
     let name = address.as_deref().unwrap_or(name);

@@ -19,7 +19,7 @@ use mailrook_types::{AccountId, ShardId, UploadId};
 
 use super::{
     cluster_import::list_jobs,
-    error::{RestoreError, check_cold_read, damaged},
+    error::RestoreError,
     log_replay::{LogGap, decode, visit_until_gap},
     offline_commands::{commit, execute, read_queue, read_shard},
     shard_view::{BackupView, LoadedRecords},
@@ -27,16 +27,16 @@ use super::{
 };
 
 /// Replayed queue of one shard.
-pub(super) struct PastQueue<'a> {
+pub struct PastQueue<'a> {
     view: &'a dyn ReadView,
-    /// Backup underlying the view, if any.
-    base: Option<&'a BackupView<'a>>,
+    /// Source that underlies the view.
+    base: &'a BackupView<'a>,
     /// Gap in the archived log at which the replay stopped.
-    pub(super) gap: Option<LogGap>,
+    pub gap: Option<LogGap>,
 }
 
 /// Lists a shard's queue at the source's target time, or at the first gap in its log.
-pub(crate) fn queued_jobs(
+pub fn queued_jobs(
     source: &dyn GroupSource,
     shard: ShardId,
 ) -> Result<Vec<DeliveryJobInfo>, RestoreError> {
@@ -44,13 +44,8 @@ pub(crate) fn queued_jobs(
 }
 
 impl<'a> PastQueue<'a> {
-    /// Reads the queue in a shard's state.
-    pub(super) fn of_view(view: &'a dyn ReadView) -> PastQueue<'a> {
-        PastQueue { view, base: None, gap: None }
-    }
-
     /// Replays the queue, and passes it to `read`.
-    pub(super) fn with<T>(
+    pub fn with<T>(
         source: &dyn GroupSource,
         shard: ShardId,
         read: impl FnOnce(&PastQueue<'_>) -> Result<T, RestoreError>,
@@ -72,15 +67,15 @@ impl<'a> PastQueue<'a> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        read(&PastQueue { view: &view, base: Some(&base), gap })
+        read(&PastQueue { view: &view, base: &base, gap })
     }
 
     /// All jobs, ascending by ID.
-    pub(super) fn jobs(&self) -> Result<Vec<DeliveryJobInfo>, RestoreError> {
+    pub fn jobs(&self) -> Result<Vec<DeliveryJobInfo>, RestoreError> {
         let (mut jobs, mut after) = (Vec::new(), None);
         loop {
             let (page, next) =
-                list_jobs(self.view, 0, after).map_err(|error| self.explain(error))?;
+                list_jobs(self.view, 0, after).map_err(|error| self.base.explain(error))?;
             jobs.extend(page);
             after = next;
             if after.is_none() {
@@ -90,28 +85,21 @@ impl<'a> PastQueue<'a> {
     }
 
     /// Reads a message with its body.
-    pub(super) fn message(
+    pub fn message(
         &self,
         id: QueuedMessageId,
     ) -> Result<(QueuedMessageInfo, Vec<BodyChunk>), RestoreError> {
         let lost = || RestoreError::Damaged("it is missing or damaged".to_owned());
         let message = read_queue(self.view, 0, queue_query::message(id));
-        let message = *message.map_err(|error| self.explain(error))?.ok_or_else(lost)?;
+        let message = *message.map_err(|error| self.base.explain(error))?.ok_or_else(lost)?;
         let count = message.size.div_ceil(BodyChunk::RAW_LEN as u32);
         let read = read_shard(self.view, 0, shard_query::chunks(message.hash, 0, count));
-        check_cold_read(self.view, &message.hash, &read)?;
         let chunks = match read {
             Ok(Some(chunks)) => chunks,
-            _ => {
-                let backup = self.base.ok_or_else(lost)?.source;
-                backup.find_body(&message.hash)?.ok_or_else(lost)?.chunks
-            }
+            Err(error @ KvError::Engine(_)) => return Err(self.base.explain(error)),
+            _ => self.base.source.find_body(&message.hash)?.ok_or_else(lost)?.chunks,
         };
         Ok((message, chunks))
-    }
-
-    fn explain(&self, error: KvError) -> RestoreError {
-        self.base.map_or_else(|| damaged(&error), |base| base.explain(&error))
     }
 }
 

@@ -18,25 +18,29 @@ use super::{
 
 /// Object that a restore can recreate.
 #[derive(Clone, Copy)]
-pub(super) enum Object<'a> {
+pub enum Object<'a> {
+    /// An alias.
     Alias(&'a Address),
+    /// An account of the source.
     Account(&'a AccountRecord),
+    /// A domain or an alias domain.
     Domain(&'a Domain),
 }
 
 /// Objects that this restore has recreated, or has taken over from an interrupted one.
-pub(super) struct Recreated<'a> {
+pub struct Recreated<'a> {
     server: &'a AdminConnection,
     /// Subject for the audit log, by the key of each object.
     marked: RefCell<BTreeMap<String, Address>>,
 }
 
 impl<'a> Recreated<'a> {
-    pub(super) fn new(server: &'a AdminConnection) -> Recreated<'a> {
+    /// Starts without any object.
+    pub fn new(server: &'a AdminConnection) -> Recreated<'a> {
         Recreated { server, marked: RefCell::default() }
     }
 
-    pub(super) fn contains(&self, object: Object<'_>) -> bool {
+    pub(crate) fn contains(&self, object: Object<'_>) -> bool {
         self.marked.borrow().contains_key(&object.key())
     }
 
@@ -50,7 +54,7 @@ impl<'a> Recreated<'a> {
     }
 
     /// Takes over an existing object if an interrupted restore has marked it, and then returns true.
-    pub(super) fn resume(&self, object: Object<'_>) -> Result<bool, RestoreError> {
+    pub fn resume(&self, object: Object<'_>) -> Result<bool, RestoreError> {
         let is_marked = self.mark(object, None)?;
         if is_marked {
             self.marked.borrow_mut().insert(object.key(), object.subject());
@@ -78,7 +82,7 @@ impl<'a> Recreated<'a> {
     }
 
     /// Removes the marks. From then on, the objects keep their settings like any other.
-    pub(super) fn finish(&self) -> Result<(), RestoreError> {
+    pub fn finish(&self) -> Result<(), RestoreError> {
         for (key, subject) in self.marked.take() {
             self.server.send(restore_calls::unfinished(subject, key, Some(false)))?;
         }
@@ -99,7 +103,7 @@ pub(super) fn state_note(state: PolicyState, what: &str) -> Option<String> {
 
 impl Object<'_> {
     /// Aliases sort first, and so lose their marks before the account through which they are found.
-    pub(super) fn key(self) -> String {
+    pub fn key(self) -> String {
         let (rank, name) = match self {
             Object::Alias(alias) => (1, alias.to_lowercase().to_string()),
             Object::Account(record) => (2, origin(record)),

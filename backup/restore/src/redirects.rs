@@ -16,7 +16,7 @@ use super::{
 
 /// Targets of `redirect` (RFC 5228 §4.2) and `notify` (RFC 5436).
 #[derive(Default)]
-pub(super) struct Redirects {
+pub struct Redirects {
     targets: BTreeSet<Address>,
     /// True if a target is known only at delivery, and so could be anyone.
     is_computed: bool,
@@ -24,7 +24,7 @@ pub(super) struct Redirects {
 
 impl Redirects {
     /// Finds the targets of one script.
-    pub(super) fn of_script(text: &[u8]) -> Redirects {
+    pub fn of_script(text: &[u8]) -> Redirects {
         let script = compile(text, &CompileOptions::default()).unwrap_or_default();
         let targets = script.targets();
         let parse = |target: &str| Address::parse_lenient(target).ok();
@@ -45,7 +45,7 @@ impl Redirects {
     }
 
     /// Finds the targets of the active script and, if it includes any, of all others.
-    pub(super) fn of_active_script(past: &SieveSnapshot) -> Redirects {
+    pub fn of_active_script(past: &SieveSnapshot) -> Redirects {
         let Some(text) = past.sieve.active.and_then(|id| past.text(id)) else {
             return Redirects::default();
         };
@@ -60,6 +60,11 @@ impl Redirects {
             all.is_computed |= found.is_computed;
         }
         all
+    }
+
+    /// Lists the targets that `other` lacks.
+    pub fn beyond<'a>(&'a self, other: &'a Redirects) -> impl Iterator<Item = &'a Address> {
+        self.targets.difference(&other.targets)
     }
 
     /// Returns the reason why the script must not run without a review. A dry run checks only

@@ -46,7 +46,7 @@ impl References {
         let mut acls = Vec::new();
         for info in state.mailboxes()?.mailboxes {
             let acl = state.acl(info.status.id)?;
-            if !acl.is_empty() && target.mailboxes.contains(info.name.as_str()) {
+            if !acl.is_empty() && target.folders.contains_key(info.name.as_str()) {
                 acls.push((info.name.to_string(), acl));
             }
         }

@@ -24,14 +24,15 @@ pub(super) type RemovedBodies = BTreeSet<BlobHash>;
 pub(super) type LastRecords = HashMap<(AccountId, i64), RemovedAccount>;
 
 impl AccountState<'_> {
-    pub(super) fn removed_bodies(&self) -> Result<RemovedBodies, RestoreError> {
+    /// Reads the marks.
+    pub fn removed_bodies(&self) -> Result<RemovedBodies, RestoreError> {
         read_pages(|after| self.read(retention_call::removed(self.account, after)))
     }
 }
 
 impl LiveAccount<'_> {
     /// Reads the marks.
-    pub(super) fn removed_bodies(&self) -> Result<RemovedBodies, RestoreError> {
+    pub fn removed_bodies(&self) -> Result<RemovedBodies, RestoreError> {
         read_pages(|after| {
             self.server.send(restore_calls::list_removed(self.address.clone(), after)).map(Some)
         })
@@ -49,7 +50,7 @@ impl LiveAccount<'_> {
 
 impl AccountRestore<'_> {
     /// Collects the marks that a backed-up account has ever had, and those of its `destination`.
-    pub(super) fn removed_bodies(
+    pub fn removed_bodies(
         &self,
         (record, state): (&AccountRecord, &AccountState<'_>),
         destination: Option<&Address>,

@@ -32,7 +32,7 @@ const ROUND_MAX: Duration = Duration::from_secs(60);
 const DAMAGE_SHOWN: usize = 20;
 
 /// Reader of a backup's Raft groups, up to the restore's target time.
-pub(super) struct RepositorySource {
+pub struct RepositorySource {
     reader: Rc<BackupReader>,
     /// Opened when the first body or part is missing.
     search: Rc<OnceCell<RefCell<BodySearch>>>,
@@ -95,7 +95,7 @@ fn covered_end(reader: &BackupReader, end: Timestamp) -> Result<Timestamp, Resto
 
 impl RepositorySource {
     /// Opens the newest backup that is not after `until`.
-    pub(super) fn open(
+    pub fn open(
         target: &BackupTarget,
         identity: &Identity,
         until: Option<Timestamp>,
@@ -105,7 +105,7 @@ impl RepositorySource {
     }
 
     /// Like [`RepositorySource::open`], for a repository that is already open.
-    pub(super) fn read_by(
+    pub fn read_by(
         reader: BackupReader,
         until: Option<Timestamp>,
     ) -> Result<RepositorySource, RestoreError> {
@@ -127,15 +127,12 @@ impl RepositorySource {
     }
 
     /// Returns a source for another target time in the same repository.
-    pub(super) fn at(&self, until: Timestamp) -> Result<RepositorySource, RestoreError> {
+    pub fn at(&self, until: Timestamp) -> Result<RepositorySource, RestoreError> {
         RepositorySource::sharing(Rc::clone(&self.reader), Some(until))
     }
 
     /// Returns the recovery point of the first snapshot after `time`.
-    pub(super) fn snapshot_after(
-        &self,
-        time: Timestamp,
-    ) -> Result<Option<Timestamp>, RestoreError> {
+    pub fn snapshot_after(&self, time: Timestamp) -> Result<Option<Timestamp>, RestoreError> {
         let snapshots = self.reader.snapshots()?;
         let points = snapshots.iter().map(|of| Timestamp(of.recovery_point_ms()));
         Ok(points.filter(|point| *point > time).min())
@@ -277,7 +274,7 @@ impl RepositorySource {
     }
 
     /// Returns the requested point in time, or else the time of the last log entry read.
-    pub(super) fn target_time(&self) -> Timestamp {
+    pub fn target_time(&self) -> Timestamp {
         let end = Timestamp(self.reached_ms.get()).max(self.complete_until);
         self.until.unwrap_or(end)
     }
@@ -288,7 +285,7 @@ impl RepositorySource {
     }
 
     /// Describes the damaged files encountered so far.
-    pub(super) fn damage_warnings(&self) -> Vec<String> {
+    pub fn damage_warnings(&self) -> Vec<String> {
         let damage = self.damage.borrow();
         let more = "more files are damaged: `mailrook backup verify` lists them all";
         let more = (damage.len() > DAMAGE_SHOWN).then(|| more.to_owned());
@@ -349,7 +346,7 @@ impl RepositorySource {
     }
 
     /// String that uniquely identifies the backup and the target time.
-    pub(super) fn plan(&self) -> String {
+    pub fn plan(&self) -> String {
         let snapshot = self.snapshot.as_ref().map(ToString::to_string);
         format!("{} {:?}", snapshot.unwrap_or_default(), self.until)
     }
@@ -362,7 +359,7 @@ impl RepositorySource {
     }
 
     /// Estimates the size of each group in the snapshot.
-    pub(super) fn sizes(&self) -> Result<BTreeMap<ShardId, u64>, RestoreError> {
+    pub fn sizes(&self) -> Result<BTreeMap<ShardId, u64>, RestoreError> {
         let sizes = match &self.snapshot {
             Some(id) => self.reader.group_sizes(id)?,
             None => BTreeMap::new(),

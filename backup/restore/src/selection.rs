@@ -10,7 +10,7 @@ use super::{
 
 /// Selection of messages; by default all.
 #[derive(Clone, Default)]
-pub(super) struct Selection {
+pub struct Selection {
     pub(super) folder: Option<String>,
     /// Search words, lowercase.
     pub(super) words: Vec<String>,

@@ -28,7 +28,7 @@ use super::{
 };
 
 /// Shares of a backed-up account, with grantees by their current addresses.
-pub(super) struct PastShares<'a> {
+pub struct PastShares<'a> {
     restore: &'a AccountRestore<'a>,
     names: CurrentNames,
     counterparts: Counterparts<'a>,
@@ -46,7 +46,8 @@ pub(super) struct PastShares<'a> {
 }
 
 impl<'a> PastShares<'a> {
-    pub(super) fn load(
+    /// Reads the shares of an account whose mail goes to `destination`.
+    pub fn load(
         restore: &'a AccountRestore<'a>,
         record: &AccountRecord,
         destination: &Address,
@@ -72,7 +73,7 @@ impl<'a> PastShares<'a> {
     }
 
     /// Returns the grantees of `live` that could not read a mailbox with the `past` ACL.
-    pub(super) fn added_readers(
+    pub fn added_readers(
         &self,
         past: &[AclEntry],
         live: &[MailboxShare],
@@ -260,7 +261,7 @@ impl<'a> PastShares<'a> {
 }
 
 /// Reads the backed-up grants of access to an owner's mailboxes.
-pub(super) fn past_grants(
+pub fn past_grants(
     directory: &DirectoryState<'_>,
     owner: AccountId,
 ) -> Result<AccountShares, RestoreError> {

@@ -9,17 +9,17 @@ use mailrook_types::{BlobHash, ShardId, Timestamp};
 use super::{body_search::IntactBody, error::RestoreError};
 
 /// Callback for each record of a range.
-pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+pub type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// Callback for each entry of a log.
-pub(super) type EntryVisitor<'a> =
+pub type EntryVisitor<'a> =
     &'a mut dyn FnMut(ImportedEntry) -> Result<ControlFlow<()>, RestoreError>;
 
 /// Times of two consecutive snapshots, and a source that covers the period between them.
 pub(super) type Period = ([Timestamp; 2], Box<dyn GroupSource>);
 
 /// Backup of a cluster, read up to a target time.
-pub(super) trait GroupSource {
+pub trait GroupSource {
     /// Lists all Raft groups in ascending order, starting with the meta group.
     fn shards(&self) -> Vec<ShardId>;
 

@@ -1,5 +1,6 @@
 //! Clusters and accounts that are built from a backup in memory.
 
+mod cluster;
 mod cold;
 mod damage;
 mod deletions;
@@ -8,9 +9,7 @@ mod feature_level;
 mod holds;
 mod kept_mail;
 mod lost_bodies;
-mod merge;
 mod parts;
-mod returned;
 mod timelines;
 
 use std::collections::BTreeMap;
@@ -23,29 +22,24 @@ use mailrook_backup::{
 use mailrook_cluster::{
     DataDirImport, ImportPosition, ImportStage, ImportedEntry, Node, import_folder,
 };
-use mailrook_kv::{
-    KeySpace, KvStore, MemorySnapshot, MemoryStore, ReadView, ScanDirection, StateMachine,
-    WriteOverlay,
-};
+use mailrook_kv::{KeySpace, KvStore, MemoryStore, ReadView};
 use mailrook_mailbox::{ShardStateMachine, execute_query};
 use mailrook_store_api::{
-    PreparedMessage, default_mailboxes,
+    PreparedMessage,
     meta::{
-        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, MetaStateMachine, NewAccount,
+        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, MetaStateMachine,
         answer_query,
     },
     shard::{
-        AccountAdminOperation, AccountCommand, AccountMoveCommand, AccountMoveStep,
-        AccountOperation, AclGrantee, BodyChunk, BodySource, DeliverCommand,
-        DeliverCommandRecipient, MailboxRef, MoveFencingToken, QuotaLimit, ShardAnswer,
-        ShardCommand, ShardQuery, ShardReply,
+        AccountAdminOperation, AccountMoveCommand, AccountMoveStep, AccountOperation, BodySource,
+        MailboxRef, MoveFencingToken, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
     },
 };
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxId, MailboxName, OperationId, Rights, RightsUpdate,
-    ShardId, StoreClientId, Timestamp, Uid, UidSet,
+    AccountId, Address, Domain, Flags, MailboxName, ShardId, Timestamp, Uid, UidSet,
 };
 
+use self::cluster::*;
 use super::{
     account_state::{AccountState, DirectoryState},
     cluster_import::{DirectorySealing, Sealing, held_jobs, import_cluster},
@@ -54,255 +48,7 @@ use super::{
     source::{EntryVisitor, GroupSource, RecordVisitor},
 };
 
-/// Group that records its log.
-struct TestGroup {
-    machine: Box<dyn StateMachine>,
-    store: MemoryStore,
-    log: Vec<ImportedEntry>,
-    term: u64,
-    backup: (MemorySnapshot, ImportPosition),
-}
-
-impl TestGroup {
-    fn new(machine: impl StateMachine) -> TestGroup {
-        let store = MemoryStore::new();
-        TestGroup {
-            backup: (store.snapshot(), ImportPosition::default()),
-            machine: Box::new(machine),
-            store,
-            log: Vec::new(),
-            term: 1,
-        }
-    }
-
-    fn apply(&mut self, time_ms: i64, command: Vec<u8>) -> Vec<u8> {
-        let (reply, batch) = {
-            let base = self.store.snapshot();
-            let mut view = WriteOverlay::new(&base as &dyn ReadView);
-            let applied = self.machine.apply(&mut view, time_ms, &command).unwrap();
-            (applied.reply, view.into_batch())
-        };
-        self.store.write(batch).unwrap();
-        self.log.push(ImportedEntry {
-            index: self.log.len() as u64 + 1,
-            term: self.term,
-            time_ms,
-            command: Bytes::from(command),
-        });
-        reply
-    }
-}
-
-/// Cluster with two shards, and its backup.
-struct TestCluster {
-    groups: BTreeMap<ShardId, TestGroup>,
-    time_ms: i64,
-    operations: u64,
-    until_ms: i64,
-}
-
 const NEW_CLUSTER: Sealing = Sealing { skips: 1, directory: DirectorySealing::NewCluster };
-
-const ONE: ShardId = ShardId(1);
-const TWO: ShardId = ShardId(2);
-
-impl TestCluster {
-    fn new() -> TestCluster {
-        let mut cluster = TestCluster {
-            groups: BTreeMap::from([
-                (ShardId::META, TestGroup::new(MetaStateMachine)),
-                (ONE, TestGroup::new(ShardStateMachine)),
-                (TWO, TestGroup::new(ShardStateMachine)),
-            ]),
-            time_ms: 1_000,
-            operations: 0,
-            until_ms: i64::MAX,
-        };
-        cluster.meta(MetaCommand::RaiseFeatureLevel { to: 11 });
-        cluster.meta(MetaCommand::SetShards(vec![ONE, TWO]));
-        let domain = Domain::parse("example.test").unwrap();
-        cluster.meta(MetaCommand::AddDomain(domain));
-        cluster
-    }
-
-    fn meta(&mut self, command: MetaCommand) -> MetaReply {
-        self.time_ms += 10;
-        let group = self.groups.get_mut(&ShardId::META).unwrap();
-        MetaReply::decode(&group.apply(self.time_ms, command.encode())).unwrap()
-    }
-
-    fn shard(&mut self, shard: ShardId, command: &ShardCommand) -> ShardReply {
-        self.time_ms += 10;
-        let group = self.groups.get_mut(&shard).unwrap();
-        ShardReply::decode(&group.apply(self.time_ms, command.encode())).unwrap()
-    }
-
-    fn op(&mut self) -> OperationId {
-        self.operations += 1;
-        OperationId {
-            client: StoreClientId(1),
-            sequence: 1,
-            number: self.operations,
-            lowest_unanswered: self.operations,
-        }
-    }
-
-    fn operate(&mut self, shard: ShardId, account: AccountId, operation: AccountOperation) {
-        let op = self.op();
-        let command = AccountCommand { account, op, operation };
-        let reply = self.shard(shard, &ShardCommand::Account(command));
-        assert!(matches!(reply, ShardReply::Account(Ok(_))), "{reply:?}");
-    }
-
-    fn add(&mut self, address: &str) -> AccountRecord {
-        let new = NewAccount {
-            address: Address::parse(address).unwrap(),
-            credential: None,
-            quota_storage_bytes: None,
-            quota_messages: None,
-        };
-        let MetaReply::Account(record) = self.meta(MetaCommand::AddAccount(new)) else {
-            panic!("no account");
-        };
-        let create = AccountAdminOperation::Create {
-            mailboxes: default_mailboxes(),
-            quota: QuotaLimit::default(),
-        };
-        self.operate(record.shard, record.id, AccountOperation::Account(create));
-        *record
-    }
-
-    fn deliver(&mut self, to: &AccountRecord, text: &str) {
-        let raw = format!("Subject: {text}\r\n\r\n{text}\r\n");
-        let message = PreparedMessage::new(raw.as_bytes()).unwrap();
-        self.deliver_chunks(to, &message, message.chunks().to_vec());
-    }
-
-    fn deliver_chunks(
-        &mut self,
-        to: &AccountRecord,
-        message: &PreparedMessage,
-        chunks: Vec<BodyChunk>,
-    ) {
-        self.deliver_dated(to, message, chunks, None);
-    }
-
-    fn deliver_dated(
-        &mut self,
-        to: &AccountRecord,
-        message: &PreparedMessage,
-        chunks: Vec<BodyChunk>,
-        received: Option<Timestamp>,
-    ) {
-        let op = self.op();
-        let command = DeliverCommand {
-            op,
-            body: message.to_new_body(BodySource::Inline(chunks)),
-            received: received.unwrap_or(Timestamp(self.time_ms)),
-            key: None,
-            recipients: vec![DeliverCommandRecipient {
-                account: to.id,
-                mailbox: None,
-                instead_of: None,
-                prefix: b"Return-Path: <>\r\n".to_vec(),
-                flags: Flags::default(),
-            }],
-            confirmed_acks: Vec::new(),
-        };
-        self.shard(to.shard, &ShardCommand::Deliver(command));
-    }
-
-    fn mailbox_id(&self, record: &AccountRecord, name: &str) -> MailboxId {
-        let snapshot = self.groups[&record.shard].store.snapshot();
-        let list = AccountState::of_view(&snapshot, record.id).mailboxes().unwrap();
-        let found = list.mailboxes.iter().find(|info| info.name.as_str() == name);
-        found.unwrap().status.id
-    }
-
-    fn remove(&mut self, record: &AccountRecord, mailbox: &str, uid: u32) {
-        let remove = AccountOperation::Remove {
-            mailbox: self.mailbox_id(record, mailbox),
-            uids: one_uid(uid),
-        };
-        self.operate(record.shard, record.id, remove);
-    }
-
-    /// Replaces the rights of `anyone` to INBOX.
-    fn share_inbox(&mut self, record: &AccountRecord, rights: &str) {
-        let share = AccountOperation::SetAcl {
-            mailbox: MailboxRef::Name(MailboxName::inbox()),
-            grantee: AclGrantee::Anyone,
-            update: RightsUpdate::Replace,
-            rights: Rights::parse(rights).unwrap(),
-        };
-        self.operate(record.shard, record.id, share);
-    }
-
-    /// Makes a backup of all groups. What follows is in its log.
-    fn back_up(&mut self) {
-        for group in self.groups.values_mut() {
-            let last = group.log.last();
-            let position = last.map_or(ImportPosition::default(), |last| ImportPosition {
-                index: last.index,
-                term: last.term,
-                time_ms: last.time_ms,
-            });
-            group.backup = (group.store.snapshot(), position);
-        }
-    }
-}
-
-impl GroupSource for TestCluster {
-    fn shards(&self) -> Vec<ShardId> {
-        self.groups.keys().copied().collect()
-    }
-
-    fn position(&self, shard: ShardId) -> Result<ImportPosition, RestoreError> {
-        Ok(self.groups[&shard].backup.1)
-    }
-
-    fn visit_records(
-        &self,
-        shard: ShardId,
-        space: KeySpace,
-        (start, end): (&[u8], &[u8]),
-        visit: RecordVisitor<'_>,
-    ) -> Result<(), RestoreError> {
-        let (records, _) = &self.groups[&shard].backup;
-        records.scan(space, start, end, ScanDirection::Forward, visit).unwrap();
-        Ok(())
-    }
-
-    fn bodies(
-        &self,
-        shard: ShardId,
-        keys: &[Vec<u8>],
-    ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
-        let (records, _) = &self.groups[&shard].backup;
-        let get = |key: &Vec<u8>| records.get(KeySpace::Body, key).unwrap();
-        Ok(keys.iter().map(get).collect())
-    }
-
-    fn visit_entries(
-        &self,
-        shard: ShardId,
-        position: ImportPosition,
-        visit: EntryVisitor<'_>,
-    ) -> Result<(), RestoreError> {
-        let log = self.groups[&shard].log.iter();
-        let later = log.filter(|entry| entry.index > position.index);
-        for entry in later.take_while(|entry| entry.time_ms <= self.until_ms) {
-            if visit(entry.clone())?.is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn one_uid(uid: u32) -> UidSet {
-    Uid::new(uid).into_iter().collect()
-}
 
 fn subjects(source: &dyn GroupSource, record: &AccountRecord) -> Vec<String> {
     AccountState::with(source, record, |state| {

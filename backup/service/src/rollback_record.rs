@@ -30,7 +30,7 @@ pub struct RollbackRecord {
     pub is_skip_complete: bool,
     /// Mailboxes that still need a new UIDVALIDITY, because their account was being moved.
     pub unrenewed: Mailboxes,
-    /// End of the abandoned history. `AbandonedHistory::awaits_skip` reads this and
+    /// End of the abandoned history. `Fork::awaits_skip` reads this and
     /// `is_skip_complete`.
     #[serde(default)]
     pub history_end_ms: Option<i64>,
@@ -98,7 +98,7 @@ impl RollbackRecord {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_recovery_state::AbandonedHistory;
+    use mailrook_recovery_state::{AbandonedHistory, Fork};
     use mailrook_store_memory::MemoryCluster;
 
     use super::*;
@@ -110,11 +110,14 @@ mod tests {
         absent.replace(&store, "only used with --to", &detected).await.unwrap();
         let skipping = RollbackRecord { history_end_ms: Some(7), ..detected };
         absent.replace(&store, "a", &skipping).await.unwrap();
-        AbandonedHistory { end_ms: 7, forks: BTreeMap::new() }.record(&store).await.unwrap();
-        assert!(AbandonedHistory::awaits_skip(&store).await.unwrap());
+        Fork::Backup(AbandonedHistory { end_ms: 7, forks: BTreeMap::new() })
+            .record(&store)
+            .await
+            .unwrap();
+        assert!(Fork::awaits_skip(&store).await.unwrap());
         let skipped = RollbackRecord { is_skip_complete: true, ..skipping.clone() };
         skipping.replace(&store, "a", &skipped).await.unwrap();
-        assert!(!AbandonedHistory::awaits_skip(&store).await.unwrap());
+        assert!(!Fork::awaits_skip(&store).await.unwrap());
     }
 
     #[tokio::test]

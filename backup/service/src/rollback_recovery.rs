@@ -10,7 +10,7 @@ use std::{
 
 use futures::future::join_all;
 use mailrook_backup::{BackupWriter, Claim, SkipCounts, recovery_count};
-use mailrook_recovery_state::{AbandonedHistory, mark_clone};
+use mailrook_recovery_state::{AbandonedHistory, Fork, mark_clone};
 use mailrook_store_api::{DirectoryCalls, meta::meta_list};
 use mailrook_types::{ShardId, Timestamp};
 use tracing::warn;
@@ -164,7 +164,7 @@ async fn record_history(guard: &mut RollbackGuard<'_>, end_ms: i64) -> Result<()
         });
         history.forks.insert(group.shard, candidates);
     }
-    history.record(&replicas.directory).await.map_err(ServiceError::from)?;
+    Fork::Backup(history).record(&replicas.directory).await.map_err(ServiceError::from)?;
     guard.update_record(|record| record.is_history_recorded = true).await
 }
 
@@ -172,7 +172,7 @@ async fn record_history(guard: &mut RollbackGuard<'_>, end_ms: i64) -> Result<()
 async fn forget_history(guard: &RollbackGuard<'_>) -> Result<(), ServiceError> {
     let RollbackRecord { stage, history_end_ms, .. } = guard.record;
     if stage == RollbackStage::Detected && history_end_ms.is_some() {
-        AbandonedHistory::forget(&guard.replicas.directory, history_end_ms).await?;
+        Fork::forget_backup(&guard.replicas.directory, history_end_ms).await?;
     }
     Ok(())
 }
@@ -322,7 +322,7 @@ async fn start_timeline(
     };
     guard.with_writer(abandon).await?;
     // A merge may have ended before there was a hold to release.
-    let listed = AbandonedHistory::list(&guard.replicas.directory).await;
+    let listed = Fork::in_backup(&guard.replicas.directory).await;
     if listed.map_err(ServiceError::from)?.iter().all(|history| history.end_ms != end_ms) {
         guard.with_writer(move |writer| writer.release_abandoned(end_ms)).await?;
     }

@@ -7,13 +7,11 @@ use mailrook_config::Config;
 use mailrook_control::FEATURE_LEVELS;
 use mailrook_formation::{FormationError, SetupOutcome};
 use mailrook_net::privileges::{self as privileges, UnixIdentity};
+use mailrook_recover::stopped_node::{self, RecoverArguments};
 use mailrook_setup::read_token;
 use serde_json::json;
 
-use super::{
-    cluster_secret::{self, SecretArguments},
-    recover::{self, RecoverArguments},
-};
+use super::cluster_secret::{self, SecretArguments};
 use crate::server::node_setup;
 
 /// Commands for the whole cluster.
@@ -81,7 +79,9 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
         ClusterCommand::Init { if_missing } => init(context, if_missing),
         ClusterCommand::Secret(arguments) => cluster_secret::run(arguments, context),
         ClusterCommand::Running(command) => admin_cli::run_cluster(command, context),
-        ClusterCommand::Recover(arguments) => recover::run(&arguments, context),
+        ClusterCommand::Recover(arguments) => {
+            stopped_node::run(&arguments, context, &prepare(context)?)
+        }
     }
 }
 

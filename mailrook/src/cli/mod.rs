@@ -10,7 +10,7 @@ mod completion;
 mod config;
 pub mod mailq;
 mod man;
-mod recover;
+
 #[cfg(test)]
 mod released;
 #[cfg(test)]
@@ -100,7 +100,7 @@ pub enum Command {
     #[command(subcommand)]
     Restore(mailrook_restore::RestoreCommand),
     /// Recover from lost, reverted or damaged machines, or from the loss of the whole site
-    Recover(mailrook_restore::RecoverArguments),
+    Recover(mailrook_recover::RecoverArguments),
     /// Import mail from a Maildir or from mbox files
     Import(mailrook_migrate_files::ImportArguments),
     /// Export an account to a Maildir, to mbox files or to an IMAP server
@@ -212,7 +212,7 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, CliError> {
             mailrook_restore::run_restore(command, &context, cluster::prepare_data_dir)
         }
         Command::Recover(arguments) => {
-            mailrook_restore::run_recover(&arguments, &context, cluster::enter_data_dir)
+            mailrook_recover::run_recover(&arguments, &context, cluster::enter_data_dir)
         }
         Command::Import(arguments) => mailrook_migrate_files::run_import(&arguments, &context),
         Command::Export(arguments) => mailrook_migrate_files::run_export(&arguments, &context),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use mailrook_admin_api::{Finding, FindingKind, Severity, Subsystem};
 use mailrook_cluster::{Node, simulation::run_blocking};
 use mailrook_config::Config;
+use mailrook_merge::TableMerger;
+use mailrook_recover::recovery_files;
 use mailrook_recovery::{
     HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem, describe_left,
 };
-use mailrook_restore::{TableMerger, recovery_files};
 
 use super::{StartOptions, cluster_links::ClusterLinks, early_listeners::EarlyListeners};
 
@@ -17,7 +18,7 @@ const LINES_SHOWN: usize = 10;
 
 /// Creates the merger of this node's history after a takeover.
 pub(super) fn merger(config: &Config) -> Arc<dyn HistoryMerger> {
-    Arc::new(TableMerger { socket: config.admin.socket.clone() })
+    Arc::new(TableMerger::new(config.clone()))
 }
 
 /// Creates the agent, which restarts the server by way of an ordinary shutdown.

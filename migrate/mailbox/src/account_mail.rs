@@ -3,18 +3,21 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_admin_api::AdminClient;
+use mailrook_restore_plan::Message;
 use mailrook_store_api::shard::{
-    ContactsPage, ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
+    ContactsPage, ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, NewMessage,
+    QuotaUsage, StoredUidl, UidChoice,
 };
 use mailrook_types::{
-    AccountId, Address, Call, Flags, Keyword, MailboxName, Rights, SpecialUse, Uid, UidSet,
+    AccountId, Address, Call, Flags, Keyword, MailboxId, MailboxName, Rights, SpecialUse, Uid,
+    UidSet,
 };
 
 use crate::{
-    AddedMessages, Folder, FolderList, FolderShares, ForeignMessage, Grantee, MailError,
-    NamespaceLayout, OpenedFolder, PipelinePosition, StoredMessage, Stores,
+    AddedMessages, Destination, Folder, FolderList, FolderShares, ForeignMessage, Grantee,
+    MailError, NamespaceLayout, OpenedFolder, PipelinePosition, StoredMessage, Stores,
     local::LocalAccount,
-    request::{self, Request, Response, WireRequest, WireResponse},
+    request::{self, Purpose, Request, Response, WireRequest, WireResponse},
 };
 
 /// Size at which a batch of messages is full: large enough that parsing overlaps with commits, and
@@ -32,20 +35,25 @@ pub struct AccountMail(Arc<Target>);
 
 enum Target {
     Local(LocalAccount),
-    Remote { client: AdminClient, user: Address, reads_local_copy: bool },
+    Remote { client: AdminClient, user: Address, purpose: Purpose },
 }
 
 impl AccountMail {
     /// Opens an account through the admin API, for import and export. All calls are refused unless
     /// this cluster hosts the account.
     pub fn connect(client: AdminClient, user: Address) -> AccountMail {
-        AccountMail(Arc::new(Target::Remote { client, user, reads_local_copy: false }))
+        AccountMail(Arc::new(Target::Remote { client, user, purpose: Purpose::Transfer }))
     }
 
     /// Like [`AccountMail::connect`], but also reads the hidden local copy of an account that an
     /// external back end hosts.
     pub fn connect_to_local_copy(client: AdminClient, user: Address) -> AccountMail {
-        AccountMail(Arc::new(Target::Remote { client, user, reads_local_copy: true }))
+        AccountMail(Arc::new(Target::Remote { client, user, purpose: Purpose::LocalCopy }))
+    }
+
+    /// Like [`AccountMail::connect_to_local_copy`], but also writes that copy.
+    pub fn connect_for_restore(client: AdminClient, user: Address) -> AccountMail {
+        AccountMail(Arc::new(Target::Remote { client, user, purpose: Purpose::Restore }))
     }
 
     /// Opens an account in the store without a fencing token, for reading, or for writing
@@ -104,6 +112,22 @@ impl AccountMail {
         uids: UidSet,
     ) -> Result<Vec<MessageIndexEntry>, MailError> {
         self.call(request::index(folder.id, uids)).await
+    }
+
+    /// Lists all messages of a folder, or of [the kept mail](mailrook_store_api::shard::KEPT_MAILBOX_ID).
+    pub async fn copies(&self, folder: MailboxId) -> Result<Vec<Message>, MailError> {
+        let (mut all, mut next) = (Vec::new(), Some(Uid::MIN));
+        while let Some(first) = next {
+            let (page, after) = self.call(request::copies(folder, first)).await?;
+            all.extend(page);
+            next = after;
+        }
+        Ok(all)
+    }
+
+    /// Reads the account's quota, and its use.
+    pub async fn usage(&self) -> Result<QuotaUsage, MailError> {
+        self.call(request::usage()).await
     }
 
     /// Reads the first messages among `uids`, ascending: about [`BATCH_BYTES`], or one larger
@@ -216,6 +240,15 @@ impl AccountMail {
         self.call(request::delete(folder.clone())).await
     }
 
+    /// Renames a folder with its children. Subscriptions stay as they are.
+    pub async fn rename_folder(
+        &self,
+        from: &MailboxName,
+        to: &MailboxName,
+    ) -> Result<(), MailError> {
+        self.call(request::rename(from.clone(), to.clone())).await
+    }
+
     /// Subscribes to a name or unsubscribes from it. The folder need not exist.
     pub async fn subscribe(&self, name: &MailboxName, subscribed: bool) -> Result<(), MailError> {
         self.call(request::subscribe(name.clone(), subscribed)).await
@@ -242,6 +275,15 @@ impl AccountMail {
         messages: Vec<ForeignMessage>,
     ) -> Result<AddedMessages, MailError> {
         self.call(request::add(folder.clone(), messages)).await
+    }
+
+    /// Like [`AccountMail::add_messages`], for messages in the store's form, which are not parsed again.
+    pub async fn add_stored(
+        &self,
+        to: Destination,
+        messages: Vec<(UidChoice, NewMessage)>,
+    ) -> Result<AddedMessages, MailError> {
+        self.call(request::add_stored(to, messages)).await
     }
 
     /// Opens a pipeline for [`AccountMail::add_pipelined`], and returns its first position. `None`
@@ -293,9 +335,9 @@ impl AccountMail {
     async fn send(&self, request: Request) -> Result<Response, MailError> {
         match &*self.0 {
             Target::Local(local) => local.execute(request).await,
-            Target::Remote { client, user, reads_local_copy } => {
-                let (user, reads_local_copy) = (user.clone(), *reads_local_copy);
-                let body = WireRequest { user, request, reads_local_copy }.encode();
+            Target::Remote { client, user, purpose } => {
+                let (user, purpose) = (user.clone(), *purpose);
+                let body = WireRequest { user, request, purpose }.encode();
                 let response = WireResponse::decode(&client.mail(body).await?);
                 response.map_err(|_| unparsable_response())?.0
             }

@@ -1,4 +1,4 @@
-//! The only writer and reader of an account's mail for import, export and migration, and the
+//! The only writer of an account's mail for import, migration, restores and merges, its reader, and the
 //! mapping of another server's folder names, flags and dates to ours.
 //!
 //! [`AccountMail`] has the same methods inside the server ([`AccountMail::claim`]) and in a command
@@ -46,6 +46,6 @@ pub use mailrook_sharing::guest_access::parse_shared_name;
 pub use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl, UidChoice, Uidl,
 };
-pub use message::{AddOutcome, AddedMessages, ForeignMessage, StoredMessage};
+pub use message::{AddOutcome, AddedMessages, Destination, ForeignMessage, StoredMessage};
 pub use pipeline::{PipelinePosition, Pipelines};
 pub use shares::FolderShares;

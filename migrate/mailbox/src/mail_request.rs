@@ -5,9 +5,9 @@ use mailrook_kv::RecordError;
 use mailrook_types::Address;
 
 use crate::{
-    MailError, Pipelines, Stores,
+    Destination, MailError, Pipelines, Stores,
     local::LocalAccount,
-    request::{Request, Response, WireRequest, WireResponse},
+    request::{Purpose, Request, Response, WireRequest, WireResponse},
 };
 
 /// Request from an import or export, as the server received it.
@@ -19,14 +19,24 @@ impl MailRequest {
         MailRequest(WireRequest::decode(body))
     }
 
-    /// Returns `import` for a request that changes an account's mail or `export` for one that reads
+    /// Returns `import` or `restore-messages` for a request that changes an account's mail or `export` for one that reads
     /// messages or contacts, with the account; `None` for any other. For the audit log.
     pub fn summary(&self) -> Option<(&'static str, &Address)> {
-        let WireRequest { user, request, .. } = self.0.as_ref().ok()?;
+        let WireRequest { user, request, purpose } = self.0.as_ref().ok()?;
         match request {
             Request::Read(..) | Request::Contacts(_) => Some(("export", user)),
-            other => (!other.is_read_only()).then_some(("import", user)),
+            other if other.is_read_only() => None,
+            _ if *purpose == Purpose::Restore => Some(("restore-messages", user)),
+            _ => Some(("import", user)),
         }
+    }
+
+    /// True if the request adds kept mail.
+    pub fn adds_kept_mail(&self) -> bool {
+        matches!(
+            &self.0,
+            Ok(WireRequest { request: Request::AddStored(Destination::Kept { .. }, _), .. })
+        )
     }
 
     /// Executes the request, and returns the body of the response.
@@ -35,14 +45,16 @@ impl MailRequest {
     }
 
     async fn execute(self, stores: Stores, pipelines: &Pipelines) -> Result<Response, MailError> {
-        let WireRequest { user, request, reads_local_copy } = self.0.map_err(|error| {
+        let WireRequest { user, request, purpose } = self.0.map_err(|error| {
             MailError::Refused(format!("{error}; is the server running a different version?"))
         })?;
         let account = stores.directory.account_by_address(&user).await?;
         let account = account.ok_or(MailError::NoSuchAccount)?;
         // For an account on a back end, imported mail would be invisible, and an export
         // incomplete.
-        let is_allowed = account.home.is_here() || reads_local_copy && request.is_read_only();
+        let is_allowed = account.home.is_here()
+            || purpose == Purpose::Restore
+            || purpose == Purpose::LocalCopy && request.is_read_only();
         if !is_allowed {
             return Err(MailError::Refused(format!(
                 "{user} is hosted on an external back end, not in this cluster: use `mailrook \
@@ -55,7 +67,7 @@ impl MailRequest {
             Request::OpenPipeline => Ok(Response::Pipeline(pipelines.open())),
             Request::AddPipelined(position, folder, messages) => {
                 let turn = pipelines.turn(position)?;
-                let added = local.add(folder, messages, Some(&turn)).await?;
+                let added = local.add(Destination::Folder(folder), messages, Some(&turn)).await?;
                 turn.finish();
                 Ok(Response::Added(added))
             }

@@ -1,8 +1,26 @@
 //! Messages that are written to or read from the store.
 
 use mailrook_store_api::shard::{MessageIndexEntry, UidChoice};
-use mailrook_types::{Flags, Keyword, Timestamp, Uid};
+use mailrook_types::{Flags, Keyword, MailboxName, Timestamp, Uid};
 use serde::{Deserialize, Serialize};
+
+use crate::Folder;
+
+/// Place to which messages are added.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Destination {
+    /// An opened folder.
+    Folder(Folder),
+    /// The kept mail. Messages need [`UidChoice::Keep`], and are added again by each call.
+    Kept {
+        /// Folder from which they were deleted.
+        folder: MailboxName,
+        /// True if they were drafts.
+        is_draft: bool,
+    },
+    /// None: the messages only repair damaged copies of their bodies. They need [`UidChoice::Keep`].
+    Repair,
+}
 
 /// Message from another server or a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

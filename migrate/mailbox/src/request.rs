@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use mailrook_kv::wire_format;
+use mailrook_restore_plan::Message;
 use mailrook_store_api::shard::{
-    ContactsPage, ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
+    ContactsPage, ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, NewMessage,
+    QuotaUsage, StoredUidl, UidChoice,
 };
 use mailrook_types::{
     Address, Flags, Keyword, MailboxId, MailboxName, Rights, SpecialUse, Uid, UidSet, calls,
@@ -13,8 +15,8 @@ use mailrook_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddedMessages, Folder, FolderList, FolderShares, ForeignMessage, Grantee, MailError,
-    NamespaceLayout, OpenedFolder, PipelinePosition, StoredMessage,
+    AddedMessages, Destination, Folder, FolderList, FolderShares, ForeignMessage, Grantee,
+    MailError, NamespaceLayout, OpenedFolder, PipelinePosition, StoredMessage,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -46,6 +48,9 @@ pub(crate) enum Request {
     Identify(Address),
     Locate(BTreeMap<Address, String>),
     Contacts(u64),
+    Copies(MailboxId, Uid),
+    Usage,
+    AddStored(Destination, Vec<(UidChoice, NewMessage)>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -70,6 +75,8 @@ pub(crate) enum Response {
     Identity(Option<String>),
     Located(BTreeMap<Address, Option<Address>>),
     Contacts(ContactsPage),
+    Copies(Vec<Message>, Option<Uid>),
+    Usage(QuotaUsage),
 }
 
 calls! {
@@ -187,6 +194,26 @@ calls! {
         Response::Added(added) => added,
     }
 
+    pub(crate) fn add_stored(to: Destination, messages: Vec<(UidChoice, NewMessage)>) -> AddedMessages {
+        Request::AddStored(to, messages);
+        Response::Added(added) => added,
+    }
+
+    pub(crate) fn copies(id: MailboxId, first: Uid) -> (Vec<Message>, Option<Uid>) {
+        Request::Copies(id, first);
+        Response::Copies(page, next) => (page, next),
+    }
+
+    pub(crate) fn usage() -> QuotaUsage {
+        Request::Usage;
+        Response::Usage(usage) => usage,
+    }
+
+    pub(crate) fn rename(from: MailboxName, to: MailboxName) -> () {
+        Request::Rename(from, to);
+        Response::Done => (),
+    }
+
     pub(crate) fn open_pipeline() -> PipelinePosition {
         Request::OpenPipeline;
         Response::Pipeline(first) => first,
@@ -235,6 +262,8 @@ impl Request {
                 | Self::Identify(_)
                 | Self::Locate(_)
                 | Self::Contacts(_)
+                | Self::Copies(..)
+                | Self::Usage
         )
     }
 }
@@ -244,8 +273,18 @@ impl Request {
 pub(crate) struct WireRequest {
     pub user: Address,
     pub request: Request,
-    /// True to read the local copy even if an external back end hosts the account.
-    pub reads_local_copy: bool,
+    pub purpose: Purpose,
+}
+
+/// Purpose of a request, which decides what it may do with an account that an external back end hosts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// Nothing.
+    Transfer,
+    /// Read its local copy.
+    LocalCopy,
+    /// Read and write that.
+    Restore,
 }
 
 /// Body of the admin API's response to a [`WireRequest`].

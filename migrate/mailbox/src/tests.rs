@@ -183,7 +183,7 @@ async fn pipelined_batches_commit_in_order_and_stop_at_a_failure() {
         let request = WireRequest {
             user: address("alice"),
             request: Request::AddPipelined(position.advance(), folder, vec![message(uid, 10)]),
-            reads_local_copy: false,
+            purpose: request::Purpose::Transfer,
         };
         requests.push(MailRequest::decode(&request.encode()).serve(stores.clone(), &pipelines));
     }

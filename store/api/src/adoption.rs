@@ -8,7 +8,7 @@ use mailrook_shard::{
 };
 use mailrook_types::{AccountId, Flags, MailboxId, ModSeq, Timestamp, Uid, UidValidity};
 
-use crate::{Mailstore, MailstoreCalls, PreparedMessage, StoreError};
+use crate::{Mailstore, MailstoreCalls, PreparedMessage, RestoredMessage, StoreError};
 
 /// Messages to adopt into one mailbox.
 #[derive(Clone, Debug)]
@@ -19,8 +19,20 @@ pub struct AdoptionRequest {
     pub mailbox: MailboxRef,
     /// UIDVALIDITY that the mailbox must have.
     pub uid_validity: UidValidity,
-    /// Messages in order, each with its flags and INTERNALDATE.
-    pub messages: Vec<(UidChoice, Arc<PreparedMessage>, Flags, Timestamp)>,
+    /// Messages in order.
+    pub messages: Vec<RestoredMessage<UidChoice>>,
+}
+
+impl RestoredMessage<UidChoice> {
+    /// Describes a message without header fields of its own delivery.
+    pub fn new(
+        uid: UidChoice,
+        message: Arc<PreparedMessage>,
+        flags: Flags,
+        internal_date: Timestamp,
+    ) -> Self {
+        RestoredMessage { message, prefix: Default::default(), flags, internal_date, uid }
+    }
 }
 
 impl AdoptionRequest {
@@ -30,7 +42,7 @@ impl AdoptionRequest {
         let change = AdoptionChange::AddMessages {
             messages,
             uid_validity: self.uid_validity,
-            uids: self.messages.iter().map(|(uid, ..)| *uid).collect(),
+            uids: self.messages.iter().map(|of| of.uid).collect(),
         };
         let token = self.token;
         AccountOperation::Adopt(AdoptionOperation { token, change })
@@ -39,11 +51,11 @@ impl AdoptionRequest {
     /// Returns the operation with all bodies inline.
     pub(crate) fn to_inline_operation(&self) -> AccountOperation {
         let messages = self.messages.iter();
-        let messages = messages.map(|(_, message, flags, date)| NewMessage {
-            body: message.to_new_body(BodySource::Inline(message.chunks().to_vec())),
-            prefix: Vec::new(),
-            internal_date: *date,
-            flags: flags.clone(),
+        let messages = messages.map(|of| NewMessage {
+            body: of.message.to_new_body(BodySource::Inline(of.message.chunks().to_vec())),
+            prefix: of.prefix.to_vec(),
+            internal_date: of.internal_date,
+            flags: of.flags.clone(),
         });
         self.to_operation(ReplacementMessage::Carried(AppendBatch {
             mailbox: self.mailbox.clone(),

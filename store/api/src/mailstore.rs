@@ -313,9 +313,9 @@ pub struct RestoreRequest {
     pub messages: Vec<RestoredMessage>,
 }
 
-/// Message from a backup.
+/// Message from a backup, a file or another server.
 #[derive(Clone, Debug)]
-pub struct RestoredMessage {
+pub struct RestoredMessage<U = Uid> {
     /// The message as it was received.
     pub message: Arc<PreparedMessage>,
     /// Header fields that were prepended to this recipient's copy of the message.
@@ -324,8 +324,8 @@ pub struct RestoredMessage {
     pub flags: Flags,
     /// INTERNALDATE.
     pub internal_date: Timestamp,
-    /// Original UID of the message.
-    pub uid: Uid,
+    /// Original UID of the message, or the rule for its new one.
+    pub uid: U,
 }
 
 /// Delivery of one message to several accounts, on any shards.

@@ -231,11 +231,11 @@ impl StoreClient {
         request: AdoptionRequest,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let parts: Vec<_> = (request.messages.iter())
-            .map(|(_, message, flags, internal_date)| StoredMessageParts {
-                message,
-                prefix: &[],
-                flags,
-                internal_date: *internal_date,
+            .map(|of| StoredMessageParts {
+                message: &of.message,
+                prefix: &of.prefix,
+                flags: &of.flags,
+                internal_date: of.internal_date,
             })
             .collect();
         // An upload is lost if the account moves before the operation is applied.

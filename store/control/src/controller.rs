@@ -21,7 +21,7 @@ use std::{
 use mailrook_cluster::{Node, RaftRole};
 use mailrook_meta::{MetaCommand, MetaReply};
 use mailrook_placement::plan;
-use mailrook_recovery_state::FormerPrimary;
+use mailrook_recovery_state::Fork;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::ShardClient;
 use mailrook_supervisor::supervise;
@@ -261,8 +261,8 @@ impl RunningController {
         let mut input = cluster.to_planner_view(absent);
         self.repair_timers.mark_overdue(&mut input);
         // A former primary takes no replica until its history is merged.
-        if let Some(former) = FormerPrimary::read(&*context.settings).await?
-            && let Some(unmerged) = input.nodes.iter_mut().find(|node| node.id == former.node)
+        if let Some((former, _)) = Fork::on_node(&*context.settings).await?
+            && let Some(unmerged) = input.nodes.iter_mut().find(|node| node.id == former)
         {
             unmerged.unreachable_for_ms.get_or_insert(0);
         }

@@ -22,7 +22,8 @@ pub struct Jmap {
     conn: Conn,
     port: u16,
     authorization: String,
-    account: String,
+    /// ID of the account.
+    pub account: String,
     using: &'static [&'static str],
     /// `Idempotency-Key` of the request that is being sent.
     key: Option<String>,

@@ -61,8 +61,6 @@ fn general_routes(schemas: &Schemas) -> [Route; 5] {
     let octets = json!({"schema": {"type": "string", "format": "binary"}});
     let binary =
         |text| json!({"description": text, "content": {"application/octet-stream": octets}});
-    let batch = "Length of the header in four big-endian bytes, a `RestoreBatch` in JSON as the \
-        header, and the messages in the store's format.";
     [
         Route::new("get", "/v1/openapi.json", "Server", "get-openapi")
             .description("Returns this document.")
@@ -76,11 +74,11 @@ fn general_routes(schemas: &Schemas) -> [Route; 5] {
             .request(reference("AdminRequest"))
             .reply(reference("AdminReply")),
         Route::new("post", "/v1/restore", "Backups", "restore-messages")
-            .description("Adds messages from a backup to a mailbox. Used by the command line.")
-            .with("requestBody", binary(batch))
+            .description("Returns a message from another history to the queue, on hold. Used by the command line.")
+            .with("requestBody", binary("Message in an internal format."))
             .reply(schemas.reply("Restored").unwrap_or_default()),
         Route::new("post", "/v1/mail", "Messages", "transfer-mail")
-            .description("Runs one step of an import or export. Used by the command line.")
+            .description("Runs one step of an import, export or restore. Used by the command line.")
             .with("requestBody", binary("Request in an internal format."))
             .response("200", binary("Reply in an internal format.")),
     ]

@@ -6,8 +6,8 @@ use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    AdminReply, AdminRequest, ConsoleSession, ErrorBody, Operation, RestoreBatch, SignInOptions,
-    SignInRefusal, SignInRequest, operation::ID_FIELDS,
+    AdminReply, AdminRequest, ConsoleSession, ErrorBody, Operation, SignInOptions, SignInRefusal,
+    SignInRequest, operation::ID_FIELDS,
 };
 
 const REFERENCE_PREFIX: &str = "#/components/schemas/";
@@ -19,7 +19,7 @@ impl Schemas {
     pub fn generate() -> Schemas {
         let mut requests = generator(SchemaSettings::draft2020_12().for_deserialize());
         requests.subschema_for::<AdminRequest>();
-        requests.subschema_for::<RestoreBatch>();
+
         requests.subschema_for::<SignInRequest>();
         let mut requests = requests.take_definitions(true);
 

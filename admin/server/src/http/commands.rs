@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::future::BoxFuture;
-use mailrook_admin_api::{AdminReply, AdminRequest, OperationError, RestoreBatch};
+use mailrook_admin_api::{AdminReply, AdminRequest, OperationError};
 use mailrook_migrate_mailbox::{MailError, MailRequest, response_error};
 use tokio::time::timeout;
 use tracing::{debug, field::display, info};
@@ -83,8 +83,7 @@ pub(super) async fn status(
     answer(&entry_point, authentication, AdminRequest::Status).await
 }
 
-/// Handles a batch of restored messages. The body is a four-byte header length, the JSON header,
-/// then the messages.
+/// Handles a message that a merge returns to the queue.
 pub(super) async fn restore(
     State(entry_point): EntryPoint,
     authentication: Authentication,
@@ -93,21 +92,14 @@ pub(super) async fn restore(
     let name = "restore-messages";
     let peer = require_site_role(&entry_point, authentication, name).await?;
     let body = body::read(request, body::MESSAGES).await?;
-    let batch = body.split_first_chunk::<4>().and_then(|(len, rest)| {
-        let (head, _) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
-        let batch = serde_json::from_slice::<RestoreBatch>(head).ok()?;
-        Some((batch, 4 + head.len()))
-    });
-    let (batch, messages_at) =
-        batch.ok_or_else(|| HttpError::bad_request("invalid message batch"))?;
-    let about = format!("{}/{}", batch.user, batch.mailbox);
-    let audited = AuditedRequest { name, subject: Some(about.clone()), is_part_of_series: true };
+    let audited =
+        AuditedRequest { name, subject: Some("queue".to_owned()), is_part_of_series: true };
     let entry = entry_point.begin_audit(&peer, Some(audited)).await;
-    let outcome = entry_point.restore(batch, body.slice(messages_at..)).await;
+    let outcome = entry_point.restore(body).await;
     if let Some(entry) = entry {
         entry.finish(outcome.as_ref().err()).await;
     }
-    log(name, Some(&about), &peer, outcome.as_ref().err());
+    log(name, None, &peer, outcome.as_ref().err());
     Ok(JsonReply(outcome?))
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_limits::retention::{Autoexpunge, RetentionPolicy, age, apply_retention};
-use mailrook_recovery_state::has_unmerged_history;
+use mailrook_recovery_state::Permissions;
 use mailrook_store_api::{
     MailstoreCalls,
     meta::AccountRecord,
@@ -39,7 +39,7 @@ impl RequestHandler {
         let lifts_legal_hold = state.retention.has_legal_hold && !policy.has_legal_hold;
         if policy.retention(&state) == state.retention
             || self.is_changing_domain(record).await?
-            || (lifts_legal_hold && has_unmerged_history(&*self.directory).await?)
+            || (lifts_legal_hold && !Permissions::read(&*self.directory).await?.delete)
         {
             return Ok(Some(state));
         }

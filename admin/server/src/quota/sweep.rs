@@ -12,7 +12,7 @@ use mailrook_admin_api::{Finding, Severity};
 use mailrook_limits::retention::{
     Autoexpunge, LegalHold, RetentionPolicy, expiry_clock::ExpiryClock,
 };
-use mailrook_recovery_state::has_unmerged_history;
+use mailrook_recovery_state::Permissions;
 use mailrook_shared_state::policies::PolicyCache;
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
 use mailrook_store_api::{
@@ -228,7 +228,7 @@ impl QuotaSweeper {
             false => Some(ExpiryClock::advance(&*admin.tables, now).await?),
         };
         // The other history may have legal holds.
-        let awaits_merge = has_unmerged_history(&*admin.directory).await?;
+        let awaits_merge = !Permissions::read(&*admin.directory).await?.delete;
         pass.expires_mail &= !awaits_merge;
         let conditions = PageConditions {
             now,

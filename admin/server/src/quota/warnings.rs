@@ -10,7 +10,7 @@ use mailrook_config::ByteSize;
 use mailrook_mime::header_text;
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_WARNINGS};
 use mailrook_store_api::{
-    AdoptionRequest, MailstoreCalls, PreparedMessage,
+    AdoptionRequest, MailstoreCalls, PreparedMessage, RestoredMessage,
     meta::AccountRecord,
     shard::{AdoptionOutcome, MailboxRef, MessageOrigin, QuotaUsage, UidChoice},
 };
@@ -135,7 +135,7 @@ impl RequestHandler {
             token: None,
             mailbox: MailboxRef::Id(inbox.id),
             uid_validity: inbox.uid_validity,
-            messages: vec![(uid, message, Flags::default(), time)],
+            messages: vec![RestoredMessage::new(uid, message, Flags::default(), time)],
         };
         let mut sequence = self.mailstore.open_operation_sequence().await?;
         let outcome = (self.mailstore).adopt(&mut sequence, record.id, request);

@@ -1,18 +1,18 @@
 //! Mail that comes back from a backup.
 
 use mailrook_admin_api::{
-    AdminClientError, AdminReply, AdminRequest, MessageRequest, PolicyState, RestoreBatch,
-    RestoreReply, RestoreStep, RestoredPolicy, RestoredSetting, RestoredSubject, Secret,
-    restore_calls,
+    AdminReply, AdminRequest, MessageRequest, PolicyState, RestoreReply, RestoreStep,
+    RestoredPolicy, RestoredSetting, RestoredSubject, Secret,
 };
 use mailrook_directory::disablement::Disablement;
 use mailrook_directory::restored::current_account;
+use mailrook_migrate_mailbox::{AccountMail, AddOutcome, Destination, MessageOrigin, UidChoice};
 use mailrook_store_api::{
     AccountDirectory as _, MailstoreCalls as _, PreparedMessage,
     meta::PolicyKind,
-    shard::{AppendBatch, BodySource, MailboxRef, NewMessage, retention_call},
+    shard::{BodySource, KEPT_MAILBOX_ID, NewMessage, retention_call},
 };
-use mailrook_types::{Address, Flags, MailboxName, SystemFlags, Timestamp};
+use mailrook_types::{Address, Flags, MailboxName, Timestamp, Uid};
 use serde_json::json;
 
 use super::{Server, start};
@@ -29,37 +29,19 @@ async fn step(server: &Server, step: RestoreStep) -> RestoreReply {
     }
 }
 
-/// Sends the message under each of these UIDs, and returns the UIDs that they got.
-async fn send(server: &Server, mailbox: &str, uids: &[u32]) -> String {
-    let prepared = PreparedMessage::new(MESSAGE).unwrap();
-    let message = NewMessage {
-        body: prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec())),
+/// Describes [`MESSAGE`], but carries the chunks of `content`.
+fn stored(content: &[u8]) -> NewMessage {
+    let chunks = PreparedMessage::new(content).unwrap().chunks().to_vec();
+    NewMessage {
+        body: PreparedMessage::new(MESSAGE).unwrap().to_new_body(BodySource::Inline(chunks)),
         prefix: PREFIX.to_vec(),
         internal_date: Timestamp(5_000),
-        flags: Flags::system(SystemFlags::SEEN),
-    };
-    match restore(server, mailbox, uids, vec![message; uids.len()]).await {
-        Ok(AdminReply::Restored { restored: RestoreReply::Added { uids } }) => uids,
-        other => panic!("{other:?}"),
+        flags: Flags::default(),
     }
 }
 
-async fn restore(
-    server: &Server,
-    mailbox: &str,
-    uids: &[u32],
-    messages: Vec<NewMessage>,
-) -> Result<AdminReply, AdminClientError> {
-    let batch = RestoreBatch {
-        user: Address::parse(USER).unwrap(),
-        mailbox: mailbox.to_owned(),
-        uids: uids.to_vec(),
-        repair: false,
-        queue: false,
-    };
-    let messages = AppendBatch { mailbox: MailboxRef::Name(MailboxName::inbox()), messages };
-    let body = batch.request_body(&messages.encode());
-    server.client.restore(body).await
+fn mail(server: &Server) -> AccountMail {
+    AccountMail::connect_for_restore(server.client.clone(), Address::parse(USER).unwrap())
 }
 
 async fn with_account() -> Server {
@@ -74,40 +56,27 @@ async fn with_account() -> Server {
 }
 
 #[tokio::test]
-async fn a_mailbox_that_was_gone_comes_back_with_its_numbers() {
+async fn stored_message_is_added_once_with_its_prefix_unless_it_lacks_its_digest() {
     let server = with_account().await;
-    let begin = RestoreStep::Begin {
-        mailbox: "Old (being restored)".to_owned(),
-        special_use: None,
-        uid_validity: 77,
-        highest_modseq: 9,
+    let mail = mail(&server);
+    let inbox = mail.open_folder(&MailboxName::inbox(), None, None).await.unwrap().folder;
+    let add = async |origin: &[u8], content| {
+        let batch = vec![(UidChoice::New(MessageOrigin::new(origin)), stored(content))];
+        mail.add_stored(Destination::Folder(inbox.clone()), batch).await.unwrap().outcomes.remove(0)
     };
-    let ready = RestoreReply::Mailbox { uid_validity: 77, keeps_uids: true };
-    assert_eq!(step(&server, begin).await, ready);
-    assert_eq!(send(&server, "Old (being restored)", &[3, 4, 9]).await, "3:4,9");
-    let end = RestoreStep::End {
-        mailbox: "Old (being restored)".to_owned(),
-        uid_next: 12,
-        rename_to: Some("Old".to_owned()),
-        subscribed: true,
-    };
-    assert_eq!(step(&server, end).await, RestoreReply::Done);
-    let list = |after| RestoreStep::List { mailbox: "Old".to_owned(), after };
-    let RestoreReply::Messages(messages) = step(&server, list(Some(3))).await else {
-        panic!("no messages");
-    };
-    let uids: Vec<u32> = messages.iter().map(|message| message.uid).collect();
-    assert_eq!(uids, [4, 9]);
+    assert_eq!(add(b"a", MESSAGE).await, AddOutcome::Added(Uid::MIN));
+    assert_eq!(add(b"a", MESSAGE).await, AddOutcome::Present(Uid::MIN));
+    let wrong = add(b"b", b"Subject: other\r\n\r\n").await;
+    assert!(
+        matches!(&wrong, AddOutcome::Failed(why) if why.contains("does not match its digest")),
+        "{wrong:?}"
+    );
+
+    let read = mail.read_messages(&inbox, mail.uids(&inbox).await.unwrap()).await.unwrap();
+    assert_eq!(Vec::from_iter(read.into_iter().map(|of| of.content)), [[PREFIX, MESSAGE].concat()]);
     // The digest is that of the message as it was received.
-    let digest = PreparedMessage::new(MESSAGE).unwrap().hash();
-    assert_eq!(messages[0].digest, digest.to_string());
-    assert_eq!(step(&server, list(Some(9))).await, RestoreReply::Messages(Vec::new()));
-    let mailboxes = json!({"command": "mailbox-list", "address": USER});
-    let mailboxes = server.ask(mailboxes).await;
-    let old = mailboxes["mailboxes"].as_array().unwrap();
-    let old = old.iter().find(|mailbox| mailbox["name"] == "Old").unwrap();
-    assert_eq!((&old["subscribed"], &old["messages"]), (&json!(true), &json!(3)));
-    assert_eq!(old["unseen"], 0);
+    let [copy] = mail.copies(inbox.id).await.unwrap()[..] else { panic!("expected one message") };
+    assert_eq!((copy.body, copy.date), (stored(MESSAGE).body.hash, Timestamp(5_000)));
 }
 
 #[tokio::test]
@@ -132,62 +101,23 @@ async fn kept_mail_and_its_legal_hold_return_outside_all_folders() {
         assert_eq!(step(&server, restore_policy(kind, value)).await, RestoreReply::Policy(state));
     }
     let prepared = PreparedMessage::new(MESSAGE).unwrap();
-    let message = NewMessage {
-        body: prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec())),
-        prefix: Vec::new(),
-        internal_date: Timestamp(0),
-        flags: Flags::default(),
-    };
-    let mailbox = MailboxRef::Kept { folder: MailboxName::parse("Old").unwrap(), is_draft: false };
-    let messages = AppendBatch { mailbox, messages: vec![message] }.encode();
-    let (mailbox, uids) = ("INBOX".to_owned(), vec![7]);
-    let batch = RestoreBatch { user: user.clone(), mailbox, uids, repair: false, queue: false };
-    server.client.restore(batch.request_body(&messages)).await.unwrap();
+    let kept = Destination::Kept { folder: MailboxName::parse("Old").unwrap(), is_draft: false };
+    mail(&server)
+        .add_stored(kept, vec![(UidChoice::Keep(Uid::MIN), stored(MESSAGE))])
+        .await
+        .unwrap();
 
     let id = server.twin.account_by_address(&user).await.unwrap().unwrap().id;
     let state = server.twin.read_account(id, retention_call::state(id)).await.unwrap().unwrap();
     assert!(state.retention.keeps_deleted && state.retention.has_legal_hold);
-    let kept = server.client.collect(restore_calls::list_kept(user.clone(), None)).await.unwrap();
-    let digests = Vec::from_iter(kept.into_iter().map(|message| message.digest));
+    let kept = mail(&server).copies(KEPT_MAILBOX_ID).await.unwrap();
+    let digests = Vec::from_iter(kept.into_iter().map(|message| message.body.to_string()));
     assert_eq!(digests, [prepared.hash().to_string()]);
-    let inbox = RestoreStep::List { mailbox: "INBOX".to_owned(), after: None };
-    assert_eq!(step(&server, inbox).await, RestoreReply::Messages(Vec::new()));
+    assert_eq!(mail(&server).usage().await.unwrap().messages, 0);
+
     server.client.send(MessageRequest::mark_removed(user, digests)).await.unwrap();
     let removed = step(&server, RestoreStep::ListRemoved { after: None }).await;
     assert_eq!(removed, RestoreReply::Removed(vec![prepared.hash()]));
-}
-
-#[tokio::test]
-async fn a_mailbox_in_use_gives_new_uids() {
-    let server = with_account().await;
-    assert_eq!(send(&server, "INBOX", &[5, 6]).await, "5:6");
-    assert_eq!(send(&server, "INBOX", &[2]).await, "7");
-    let begin = RestoreStep::Begin {
-        mailbox: "INBOX".to_owned(),
-        special_use: None,
-        uid_validity: 77,
-        highest_modseq: 9,
-    };
-    assert!(matches!(step(&server, begin).await, RestoreReply::Mailbox { keeps_uids: false, .. }));
-}
-
-#[tokio::test]
-async fn messages_that_are_not_what_they_are_said_to_be_are_refused() {
-    let server = with_account().await;
-    let refused = restore(&server, "INBOX", &[1], Vec::new()).await;
-    let text = refused.unwrap_err().to_string();
-    assert!(text.contains("0 messages but 1 UIDs"), "{text}");
-    let prepared = PreparedMessage::new(MESSAGE).unwrap();
-    let other = PreparedMessage::new(b"Subject: other\r\n\r\n").unwrap();
-    let message = NewMessage {
-        body: prepared.to_new_body(BodySource::Inline(other.chunks().to_vec())),
-        prefix: Vec::new(),
-        internal_date: Timestamp(0),
-        flags: Flags::default(),
-    };
-    let refused = restore(&server, "INBOX", &[1], vec![message]).await;
-    let text = refused.unwrap_err().to_string();
-    assert!(text.contains("does not match its digest"), "{text}");
 }
 
 #[tokio::test]
@@ -359,9 +289,7 @@ async fn restored_queued_mail_is_held_and_queued_once_even_after_it_has_left() {
             transmission_id: 0,
             claim: None,
         })));
-        let (user, mailbox) = (user.clone(), String::new());
-        let batch = RestoreBatch { user, mailbox, uids: Vec::new(), repair: false, queue: true };
-        match server.client.restore(batch.request_body(&command.encode())).await.unwrap() {
+        match server.client.restore(command.encode()).await.unwrap() {
             AdminReply::Restored { restored: RestoreReply::Policy(state) } => state,
             other => panic!("{other:?}"),
         }
@@ -372,7 +300,14 @@ async fn restored_queued_mail_is_held_and_queued_once_even_after_it_has_left() {
     let job = queue.queued_message(shard, id).await.unwrap().unwrap().jobs.remove(0);
     assert_eq!(job.state, DeliveryJobState::Held);
     assert_eq!(job.hold.unwrap().reason, HoldReason::Restore);
-    queue.change_jobs(shard, vec![job.id], DeliveryJobAction::Delete).await.unwrap();
+    for (received_ms, state) in
+        [(job.received.0 + 1, PolicyState::Missing), (job.received.0, PolicyState::Changed)]
+    {
+        let (shard, message, recipients) = (shard.0, id.0, vec![user.clone()]);
+        let dequeue = RestoreStep::Dequeue { shard, message, received_ms, recipients };
+        assert_eq!(step(&server, dequeue).await, RestoreReply::Policy(state));
+    }
+    assert!(queue.find_by_log_id("id-r").await.unwrap().is_empty());
     assert_eq!(send(1).await, PolicyState::Unchanged);
 }
 

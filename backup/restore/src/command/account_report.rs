@@ -12,7 +12,7 @@ use crate::{
 impl AccountReport {
     /// Prints the account's report. Includes the command's `losses` if only one account was
     /// restored.
-    pub(super) fn print(&self, source: &RepositorySource, losses: &Losses, context: &Context) {
+    pub fn print(&self, source: &RepositorySource, losses: &Losses, context: &Context) {
         let notes = Vec::from_iter(self.notes.iter().chain(&self.share_notes).chain(&self.skipped));
         let reply = json!({
             "user": self.address,

@@ -27,7 +27,7 @@ use super::{
     browse::{self, BrowseArguments},
     verify::{self, VerifyArguments},
 };
-use crate::{admin_connection::AdminConnection, merge, point_in_time};
+use crate::{admin_connection::AdminConnection, error::RestoreError, point_in_time};
 
 /// Subcommands of `mailrook backup`.
 #[derive(Debug, Subcommand)]
@@ -100,7 +100,7 @@ fn dismiss_rollback(arguments: &RepositoryArguments, context: &Context) -> Resul
     let is_own = |from: &str| context.config().is_ok_and(|own| is_inside(from, &own.backup));
     // First, because the server defers unknown recipients even if the repository is gone.
     if context.is_remote() || from.is_none_or(is_own) {
-        match merge::forget_all(&AdminConnection::new(context.client()?.clone())) {
+        match forget_histories(&AdminConnection::new(context.client()?.clone())) {
             Ok(recorded) => ends.extend(recorded),
             Err(error) => context.output.warn(&format!(
                 "the server may still wait for `mailrook recover`; repeat this when it runs: {error}"
@@ -123,7 +123,17 @@ fn dismiss_rollback(arguments: &RepositoryArguments, context: &Context) -> Resul
     Ok(())
 }
 
-pub(super) fn refused(error: impl std::fmt::Display) -> CliError {
+/// Forgets the directory's histories without a merge, and returns their ends.
+fn forget_histories(server: &AdminConnection) -> Result<Vec<i64>, RestoreError> {
+    let (histories, _) = server.histories()?;
+    if !histories.is_empty() {
+        server.forget_history(None)?;
+    }
+    Ok(histories.iter().map(|history| history.end_ms).collect())
+}
+
+/// Converts an error that a repetition would meet again.
+pub fn refused(error: impl std::fmt::Display) -> CliError {
     CliError::Refused(error.to_string())
 }
 
@@ -171,7 +181,7 @@ pub(super) fn open(from: Option<&str>, context: &Context) -> Result<BackupCatalo
 
 /// Finds the repository of the site that `from` names, or else of the running server's site, or else
 /// of the newest site with a snapshot.
-pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarget, CliError> {
+pub fn target(from: Option<&str>, context: &Context) -> Result<BackupTarget, CliError> {
     target_at(from, None, context)
 }
 
@@ -193,8 +203,26 @@ pub(super) fn target_at(
     find_site(&repository(from, context)?, own, covers).map_err(refused)
 }
 
+/// Refuses to guess which site is the real one, if `chosen` is among `sites` that have run at once.
+pub fn check_unrivalled(chosen: &BackupTarget, sites: &[Site]) -> Result<(), CliError> {
+    let Some(chosen) = sites.iter().find(|site| site.target == *chosen) else { return Ok(()) };
+    let mut rivals = Vec::from_iter(sites.iter().filter(|site| site.overlaps(chosen)));
+    if rivals.is_empty() {
+        return Ok(());
+    }
+    rivals.push(chosen);
+    rivals.sort_by_key(|site| &site.path);
+    let row =
+        |site: &&Site| vec![Timestamp(site.last_ms.unwrap_or(0)).rfc3339(), site.path.clone()];
+    Err(refused(format!(
+        "these sites have written backups at the same time, so one may be a rehearsal. The first is the \
+         original. Select one with --from:\n{}",
+        table(&["END", "--from"], &Vec::from_iter(rivals.iter().map(row)), "").trim_end()
+    )))
+}
+
 /// Describes the sites beside the one in the repository `chosen`; `None` if there are none.
-pub(super) fn other_sites(chosen: &BackupTarget) -> Option<String> {
+pub fn other_sites(chosen: &BackupTarget) -> Option<String> {
     let location = chosen.split_site().0;
     let mut others = sites(&location).ok()?;
     others.retain(|site| site.target != *chosen);
@@ -207,7 +235,7 @@ pub(super) fn other_sites(chosen: &BackupTarget) -> Option<String> {
 }
 
 /// Parses the backup location, which defaults to the configured one. It may hold several sites.
-pub(super) fn repository(from: Option<&str>, context: &Context) -> Result<BackupTarget, CliError> {
+pub fn repository(from: Option<&str>, context: &Context) -> Result<BackupTarget, CliError> {
     let (to, s3) = match from {
         Some(from) => {
             // Use the S3 settings from the configuration if there is one, otherwise the standard

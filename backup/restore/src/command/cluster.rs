@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
 use mailrook_admin_host::stored_settings::StoredSettings;
-use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity, NextSite};
+use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity, NextSite, sites};
 use mailrook_cluster::{DataDirImport, Node, RestoredPart, import_folder};
 use mailrook_config::{Config, ConfigError, ConfigSource};
 use mailrook_control::NodeCredentialFiles;
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{
     PrepareDataDir, SourceArguments,
-    backup::{other_sites, refused, repository},
+    backup::{check_unrivalled, other_sites, refused, repository},
     cluster_plan::ClusterPlan,
     progress::Progress,
 };
@@ -68,6 +68,8 @@ pub(super) fn run(
     context.require_local()?;
     // Read the key as the invoking user, so that the server's user needs no access to it.
     let target = arguments.source.target(context)?;
+    let location = repository(arguments.source.from.as_deref(), context)?;
+    check_unrivalled(&target, &sites(&location).map_err(refused)?)?;
     let identity = arguments.source.identity()?;
     let target_time = arguments.source.target_time(context)?;
     let source = ConfigSource::load(context.config_path())?;
@@ -81,7 +83,7 @@ pub(super) fn run(
     let request = ClusterRestore {
         config: &config,
         target: &target,
-        named_site: repository(arguments.source.from.as_deref(), context)?.split_site().1,
+        named_site: location.split_site().1,
         identity: &identity,
         target_time,
         part: arguments.part,
@@ -98,7 +100,7 @@ pub(super) fn run(
 
 /// Restores the whole site in the repository `target`, as it last was, into a prepared and
 /// locked data directory.
-pub(super) fn restore_site(
+pub fn restore_site(
     context: &Context,
     config: &Config,
     target: &BackupTarget,
@@ -117,7 +119,7 @@ pub(super) fn restore_site(
 }
 
 /// Makes later restores skip further than this one. A repository may be read-only.
-pub(super) fn reserve_site(site: &NextSite, context: &Context) {
+pub fn reserve_site(site: &NextSite, context: &Context) {
     if let Err(error) = site.reserve() {
         context.output.warn(&format!(
             "cannot record this restore in the backup: {error}. If you restore the same backup \
@@ -127,11 +129,7 @@ pub(super) fn reserve_site(site: &NextSite, context: &Context) {
 }
 
 /// Warns of the histories that the site in `target` had yet to merge. Its successor cannot.
-pub(super) fn warn_of_unmerged(
-    target: &BackupTarget,
-    source: &RepositorySource,
-    context: &Context,
-) {
+pub fn warn_of_unmerged(target: &BackupTarget, source: &RepositorySource, context: &Context) {
     let held = BackupCatalog::open(target).and_then(|catalog| catalog.abandoned_ends());
     let mut ends = BTreeSet::from_iter(held.unwrap_or_default());
     ends.retain(|end_ms| *end_ms < source.target_time().0);
@@ -232,7 +230,7 @@ impl ClusterRestore<'_> {
 }
 
 /// Waits for any other restore or recovery in `data_dir`. The lock lasts until the file is closed.
-pub(super) fn lock_data_dir(data_dir: &Path, context: &Context) -> Result<fs::File, CliError> {
+pub fn lock_data_dir(data_dir: &Path, context: &Context) -> Result<fs::File, CliError> {
     let failed = |error| refused(format!("cannot lock {}: {error}", data_dir.display()));
     let file = fs::File::open(data_dir).map_err(failed)?;
     if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
@@ -348,7 +346,7 @@ fn restore(
 }
 
 /// Lists the files that the restored site settings name, each with its key.
-pub(super) fn settings_files(import: &DataDirImport) -> Result<Vec<(String, String)>, CliError> {
+pub fn settings_files(import: &DataDirImport) -> Result<Vec<(String, String)>, CliError> {
     let Some(meta) = import.group(ShardId::META) else {
         return Ok(Vec::new());
     };
@@ -404,7 +402,8 @@ fn held_json(held: &HeldJob) -> serde_json::Value {
     })
 }
 
-pub(crate) fn held_text(held: &[HeldJob], count: usize, has_reasons: bool) -> String {
+/// Lists the first of `count` held jobs, with the commands that decide their fate.
+pub fn held_text(held: &[HeldJob], count: usize, has_reasons: bool) -> String {
     if count == 0 {
         return String::new();
     }

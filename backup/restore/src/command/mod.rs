@@ -4,15 +4,14 @@ mod account;
 mod account_report;
 mod affected;
 mod archive_wait;
-mod backup;
+pub mod backup;
 mod browse;
-mod cluster;
+pub mod cluster;
 mod cluster_plan;
 mod domain;
 mod mbox;
-pub(crate) mod progress;
-mod recover;
-mod recovery_advice;
+pub mod progress;
+
 mod selection;
 mod source;
 mod terminal;
@@ -31,8 +30,6 @@ use zeroize::Zeroizing;
 pub use self::backup::{BackupCommand, run_backup};
 #[cfg(test)]
 pub(crate) use self::cluster::held_text;
-pub use self::recover::{RecoverArguments, recovery_files, run_recover};
-pub use self::recovery_advice::RecoveryAdvice;
 use crate::{error::RestoreError, repository::RepositorySource};
 
 /// Maximum size of a key file; enough for several keys and comments.
@@ -175,7 +172,7 @@ impl SourceArguments {
 }
 
 /// Reads a secret key from a file, or from standard input for `-`.
-fn read_identity(path: &Path) -> Result<Identity, CliError> {
+pub fn read_identity(path: &Path) -> Result<Identity, CliError> {
     let read = mailrook_net::read_text_file(path, KEY_FILE_BYTES_MAX);
     let text = read.map(Zeroizing::new).map_err(|error| {
         CliError::Refused(format!("cannot read the key in {}: {error}", path.display()))

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_admin_cli::Context;
+use mailrook_admin_cli::{Context, Output};
 
 use crate::observer::RestoreObserver;
 
@@ -14,22 +14,24 @@ use crate::observer::RestoreObserver;
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Progress line on standard error, shown only on a terminal.
-pub(crate) struct Progress {
+pub struct Progress {
+    output: Output,
     is_shown: bool,
     shown: Cell<Option<Instant>>,
 }
 
 impl Progress {
     /// Creates a progress line for the output settings of `context`.
-    pub(crate) fn new(context: &Context) -> Progress {
+    pub fn new(context: &Context) -> Progress {
         Progress {
+            output: context.output,
             is_shown: !context.output.is_json() && io::stderr().is_terminal(),
             shown: Cell::new(None),
         }
     }
 
     /// Overwrites the progress line with new text.
-    pub(crate) fn show(&self, text: &str) {
+    pub fn show(&self, text: &str) {
         let is_due = self.shown.get().is_none_or(|at| at.elapsed() >= INTERVAL);
         if self.is_shown && is_due {
             self.shown.set(Some(Instant::now()));
@@ -39,7 +41,7 @@ impl Progress {
     }
 
     /// Erases the line, to make room for other output.
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         if self.shown.take().is_some() {
             let _ = write!(io::stderr(), "\r\x1b[K");
         }
@@ -49,6 +51,11 @@ impl Progress {
 impl RestoreObserver for Progress {
     fn progress(&self, text: &str) {
         self.show(text);
+    }
+
+    fn warn(&self, text: &str) {
+        self.clear();
+        self.output.warn(text);
     }
 }
 

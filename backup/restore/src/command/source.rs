@@ -24,7 +24,7 @@ fn reader_beside_server(
 impl RepositorySource {
     /// Opens the backup using the local server's index cache, if there is a local
     /// server.
-    pub(crate) fn open_beside_server(
+    pub fn open_beside_server(
         target: &BackupTarget,
         identity: &Identity,
         until: Option<Timestamp>,
@@ -34,7 +34,7 @@ impl RepositorySource {
     }
 
     /// Like [`RepositorySource::open_beside_server`], for a history that was abandoned at `end`.
-    pub(crate) fn open_history(
+    pub fn open_history(
         target: &BackupTarget,
         identity: &Identity,
         end: Timestamp,
@@ -44,7 +44,7 @@ impl RepositorySource {
     }
 
     /// Warns about the damaged files encountered, even if they caused no loss.
-    pub(super) fn warn_of_damage(&self, context: &Context) {
+    pub fn warn_of_damage(&self, context: &Context) {
         for warning in self.damage_warnings() {
             context.output.warn(&warning);
         }

@@ -9,7 +9,7 @@ use std::{
 
 use mailrook_admin_api::{AdminClient, AdminReply, RestoreReply};
 use mailrook_store_api::{
-    meta::{PolicyKey, PolicyKind, PolicySubject},
+    meta::{PolicyKind, PolicySelection, PolicySubject, meta_list},
     shard::{
         AppendBatch, NewMessage, ReplacementMessage, Retention, RetentionOperation, retention_call,
     },
@@ -18,17 +18,9 @@ use mailrook_types::{BlobHash, MessageId};
 
 use super::*;
 use crate::{
-    account::AccountRestore,
-    account_state::PastMailbox,
-    admin_connection::AdminConnection,
-    current_names::CurrentNames,
-    kept_mail::kept_target,
-    live_directory::LiveDirectory,
-    merge::{differences, legal_holds::NewLegalHolds},
-    observer::RestoreObserver,
-    recreated::Recreated,
-    removed_mail::RemovedBodies,
-    selection::Selection,
+    account::AccountRestore, account_state::PastMailbox, admin_connection::AdminConnection,
+    live_directory::LiveDirectory, observer::RestoreObserver, recreated::Recreated,
+    removed_mail::RemovedBodies, selection::Selection,
 };
 
 impl TestCluster {
@@ -74,11 +66,6 @@ impl TestCluster {
         let add = AccountOperation::RestoreMessages { messages, uids: one_uid(1) };
         self.operate(record.shard, record.id, add);
     }
-
-    fn set_legal_hold(&mut self, owner: PolicySubject, reason: Option<&str>) {
-        let value = reason.map(|reason| format!(r#"{{"reason":"{reason}"}}"#).into_bytes());
-        self.set_policy(PolicyKey::of(PolicyKind::LEGAL_HOLD, owner), value);
-    }
 }
 
 fn prepare(subject: &str) -> PreparedMessage {
@@ -87,13 +74,6 @@ fn prepare(subject: &str) -> PreparedMessage {
 
 pub(super) fn hash(subject: &str) -> BlobHash {
     prepare(subject).hash()
-}
-
-pub(super) fn new_site<const N: usize>(names: [&str; N]) -> (TestCluster, [AccountRecord; N]) {
-    let mut cluster = TestCluster::new();
-    cluster.meta(MetaCommand::RaiseFeatureLevel { to: 16 });
-    let accounts = names.map(|name| cluster.add(&format!("{name}@example.test")));
-    (cluster, accounts)
 }
 
 /// Lists messages as `FOLDER:SUBJECT`.
@@ -151,7 +131,8 @@ fn replay_of_one_account_has_the_same_folders_and_kept_mail() {
         for (mailboxes, has_uids) in [(state.contents()?, true), (state.kept()?, false)] {
             for PastMailbox { info, messages, .. } in mailboxes {
                 outline.extend(messages.iter().map(|of| {
-                    let (target, uid) = (kept_target(&info), has_uids.then_some(of.entry.uid));
+                    let (target, uid) =
+                        ((&info.name, info.special_use), has_uids.then_some(of.entry.uid));
                     (format!("{target:?}"), uid, of.entry.message, of.detail.hash)
                 }));
             }
@@ -260,38 +241,6 @@ fn restore_of_a_removed_account_skips_later_removals_and_returns_kept_mail() {
 }
 
 #[test]
-fn merge_repeats_new_legal_holds_and_only_lists_lifted_ones() {
-    let (mut cluster, [ann, bob, eve, joe, sue]) = new_site(["ann", "bob", "eve", "joe", "sue"]);
-    cluster.set_legal_hold(PolicySubject::Account(ann.id), Some("lifted"));
-    cluster.set_legal_hold(PolicySubject::Account(bob.id), Some("old"));
-    let fork_time = Some(Timestamp(cluster.time_ms));
-    let fork = cluster.groups[&ShardId::META].store.snapshot();
-    cluster.set_legal_hold(PolicySubject::Account(ann.id), None);
-    cluster.set_legal_hold(PolicySubject::Account(eve.id), Some("own"));
-    cluster.set_legal_hold(PolicySubject::Domain(ann.address.domain.clone()), Some("all"));
-
-    let end = cluster.groups[&ShardId::META].store.snapshot();
-    let at_end = &DirectoryState::of_view(&end);
-    let holds = NewLegalHolds::read(at_end, fork_time).unwrap();
-    assert!(holds.covers(ann.id));
-    // The live site has moved Joe to another domain, and has removed Sue.
-    let locate = |record: &AccountRecord| -> Result<Option<Address>, RestoreError> {
-        Ok(match record.id {
-            id if id == joe.id => Address::parse("joe@other.test").ok(),
-            id if id == sue.id => None,
-            _ => Some(record.address.clone()),
-        })
-    };
-    let names = CurrentNames::load(at_end, &LiveDirectory::default()).unwrap();
-    let plan = holds.plan(&names, &locate).unwrap();
-    let scopes = Vec::from_iter(plan.scopes.iter().map(|(scope, why)| format!("{scope}: {why}")));
-    assert_eq!(scopes, ["example.test: all", "eve@example.test: own", "joe@other.test: all"]);
-    assert_eq!(plan.missing, std::slice::from_ref(&sue.address));
-    let listed = differences::between(&DirectoryState::of_view(&fork), at_end).unwrap();
-    assert_eq!(listed, [("removed", "legal hold of ann@example.test".to_owned())]);
-}
-
-#[test]
 fn later_backup_that_cannot_be_read_is_reported() {
     struct Unreadable;
     impl GroupSource for Unreadable {
@@ -348,6 +297,10 @@ fn cluster_restore_to_an_earlier_time_lifts_no_legal_hold() {
     let import = DataDirImport::open(&dir.path().join("store"), &source.shards(), "").unwrap();
     import_cluster(&import, &source, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     let meta = import.group(ShardId::META).unwrap();
-    let holds = meta.read(|view| NewLegalHolds::read(&DirectoryState::of_view(view), None));
-    assert!(holds.unwrap().unwrap().covers(ann.id));
+    let holds = meta_list::policies(PolicySelection::Kind(PolicyKind::LEGAL_HOLD));
+    let holds = meta.read(|view| DirectoryState::of_view(view).list(holds)).unwrap().unwrap();
+    assert_eq!(
+        Vec::from_iter(holds.into_iter().map(|of| of.key.owner)),
+        [PolicySubject::Account(ann.id)]
+    );
 }

@@ -7,7 +7,7 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use mailrook_backup::BackupWriter;
 use mailrook_cluster::PairState;
-use mailrook_recovery_state::{SiteState, has_unmerged_history};
+use mailrook_recovery_state::Permissions;
 use mailrook_tiering::Interruption;
 use mailrook_types::ShardId;
 use tokio::time::timeout;
@@ -109,10 +109,10 @@ pub async fn confirm(tier: &Arc<Tier>, shard: ShardId) -> Result<(), ServiceErro
 }
 
 async fn check_directory(backups: &BackupService) -> Result<(), ServiceError> {
-    let directory = &backups.replicas.directory;
+    let may = Permissions::read(&backups.replicas.directory).await?;
     let facts = HistoryFacts {
-        has_unmerged_history: has_unmerged_history(directory).await?,
-        is_clone: SiteState::read(directory).await?.is_clone,
+        has_unmerged_history: !may.delete,
+        is_clone: !may.send,
         pair: backups.replicas.node.pair_state(),
     };
     facts.refusal().map_or(Ok(()), |reason| Err(ServiceError::Refused(reason.to_owned())))

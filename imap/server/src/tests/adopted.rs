@@ -40,7 +40,7 @@ async fn adopted() -> (Rig, MailboxId) {
         let text = format!("A: b\r\n\r\n{}\r\n", "x".repeat(uid as usize));
         let message = PreparedMessage::new(text.as_bytes()).unwrap().into();
         let uid = UidChoice::Keep(Uid::new(uid).unwrap());
-        (uid, message, Flags::default(), Timestamp(0))
+        mailrook_store_api::RestoredMessage::new(uid, message, Flags::default(), Timestamp(0))
     };
     let mailbox = MailboxRef::Name(MailboxName::inbox());
     let request = AdoptionRequest {

@@ -20,7 +20,7 @@ use mailrook_admin_server::{
 use mailrook_formation::secret_fingerprint;
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
 use mailrook_migrate_service::fetch_summary;
-use mailrook_recovery_state::AbandonedHistory;
+use mailrook_recovery_state::Fork;
 use mailrook_web::HealthSource;
 
 use super::running_server::RunningServer;
@@ -110,7 +110,7 @@ impl RunningServer {
                 status.await.ok().flatten()
             },
             async { self.upgrade()?.status().await.ok() },
-            async { AbandonedHistory::list(&store.as_ref()?.looking).await.ok() },
+            async { Fork::in_backup(&store.as_ref()?.looking).await.ok() },
             fetch_reports(store.as_ref()),
         );
         (status.queue, status.migrations) = (queue, migrations);

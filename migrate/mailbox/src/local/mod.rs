@@ -17,7 +17,7 @@ use mailrook_types::AccountId;
 use parking_lot::Mutex;
 
 use crate::{
-    Folder, MailError, OpenedFolder,
+    Destination, Folder, MailError, OpenedFolder,
     request::{Request, Response},
 };
 
@@ -79,7 +79,23 @@ impl LocalAccount {
                 return self.set_acl(id, entries).await.map(Response::SkippedGrantees);
             }
             Request::Add(folder, messages) => {
-                return self.add(folder, messages, None).await.map(Response::Added);
+                return self
+                    .add(Destination::Folder(folder), messages, None)
+                    .await
+                    .map(Response::Added);
+            }
+            Request::AddStored(to, messages) => {
+                return self.add(to, messages, None).await.map(Response::Added);
+            }
+            Request::Copies(id, first) => {
+                return self
+                    .copies(id, first)
+                    .await
+                    .map(|(page, next)| Response::Copies(page, next));
+            }
+            Request::Usage => {
+                let usage = self.store().quota(self.id).await?;
+                return usage.map(Response::Usage).ok_or(MailError::NoSuchAccount);
             }
             Request::OpenPipeline | Request::AddPipelined(..) => {
                 return Err(MailError::Refused("only the admin API has pipelines".to_owned()));

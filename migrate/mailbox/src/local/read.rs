@@ -1,22 +1,28 @@
 //! Reading an account in bounded pages.
 
 use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_limits::retention::complete_purge;
 use mailrook_namespaces::{NamespaceCache, NamespaceLayout};
+use mailrook_restore_plan::Message;
 use mailrook_store_api::{
     BODY_READ_MAX, MailstoreCalls, StoreError,
     meta::PolicySubject,
     shard::{
-        ContactsPage, ContactsQuery, MailboxInfo, MessageDetail, MessageIndexEntry, MessageOrigin,
-        MigrationFence, StoredUidl, adoption_query, limits::CARD_CHANGES_MAX,
+        ContactsPage, ContactsQuery, KEPT_MAILBOX_ID, MailboxInfo, MessageDetail,
+        MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl, adoption_query,
+        limits::CARD_CHANGES_MAX,
     },
 };
-use mailrook_types::{MailboxId, Uid, UidSet};
+use mailrook_types::{BatchSize, MailboxId, SystemFlags, Uid, UidSet};
 
 use super::LocalAccount;
 use crate::{BATCH_BYTES, BATCH_MESSAGES, Folder, FolderList, MailError, StoredMessage};
 
 /// Number of index entries or origins in a page: a few hundred KB.
 const PAGE: u32 = 4_096;
+
+/// Number of messages whose details one request reads.
+const COPIES_PAGE: BatchSize = BatchSize::new(1_000);
 
 /// Number of bodies that are read concurrently, so that a page does not take a round trip per
 /// message.
@@ -59,6 +65,32 @@ impl LocalAccount {
     ) -> Result<Vec<MessageIndexEntry>, MailError> {
         let entries = self.store().index(self.id, id, uids, PAGE).await?;
         entries.ok_or(MailError::NoSuchFolder)
+    }
+
+    /// Returns a page of messages, and the UID at which the next begins.
+    pub(super) async fn copies(
+        &self,
+        id: MailboxId,
+        first: Uid,
+    ) -> Result<(Vec<Message>, Option<Uid>), MailError> {
+        if id == KEPT_MAILBOX_ID && first == Uid::MIN {
+            complete_purge(self.store(), self.id).await?;
+        }
+        let (uids, limit) = (UidSet::from_range(first..=Uid::MAX), COPIES_PAGE.get_u32());
+        // A folder that has just been deleted has no messages.
+        let details = self.store().details(self.id, id, uids, limit).await?.unwrap_or_default();
+        let uids = details.iter().map(|detail| detail.uid).collect();
+        let entries = self.store().index(self.id, id, uids, limit).await?.unwrap_or_default();
+        let page = entries.into_iter().filter_map(|entry| {
+            let at = details.binary_search_by_key(&entry.uid, |detail| detail.uid).ok()?;
+            Some(Message {
+                id: entry.message,
+                body: details[at].hash,
+                date: entry.internal_date,
+                is_marked_deleted: entry.flags.system.contains(SystemFlags::DELETED),
+            })
+        });
+        Ok((page.collect(), details.last().and_then(|last| last.uid.next())))
     }
 
     pub(super) async fn origins(

@@ -9,16 +9,21 @@ use std::{
 };
 
 use mailrook_store_api::{
-    AdoptionRequest, AppendRequest, MailstoreCalls, PreparedMessage, StoreError,
-    shard::{AdoptionOutcome, MailboxRef, StoredUidl, UidChoice, adoption_change},
+    AdoptionRequest, AppendRequest, MailstoreCalls, PreparedMessage, RestoreRequest,
+    RestoredMessage, StoreError,
+    shard::{
+        AdoptionOutcome, CommandRefusal, MailboxRef, NewMessage, StoredUidl, UidChoice,
+        adoption_change,
+    },
 };
-use mailrook_types::{Flags, Keyword, MailboxId, Timestamp, Uid, UidSet};
+use mailrook_types::{Flags, Keyword, MailboxId, Uid, UidSet};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::spawn_blocking};
 
 use super::LocalAccount;
 use crate::{
-    AddOutcome, AddedMessages, Folder, ForeignMessage, MailError, internal_date, pipeline::Turn,
+    AddOutcome, AddedMessages, Destination, ForeignMessage, MailError, internal_date,
+    pipeline::Turn,
 };
 
 /// Size at which a store command is full. The store client sends up to 384 KiB inline; more would
@@ -39,7 +44,38 @@ const PREPARED_BYTES: usize = 128 << 10;
 static PREPARED_AT_ONCE: LazyLock<usize> =
     LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
 
-type Prepared = (UidChoice, Arc<PreparedMessage>, Flags, Timestamp);
+type Prepared = RestoredMessage<UidChoice>;
+
+/// Message in a form that the writer takes.
+pub(crate) trait Incoming: Send + 'static {
+    fn size(&self) -> usize;
+
+    /// Parses and compresses the message, or checks it against its digest.
+    fn prepare(self) -> Result<Prepared, StoreError>;
+}
+
+impl Incoming for ForeignMessage {
+    fn size(&self) -> usize {
+        self.content.len()
+    }
+
+    fn prepare(self) -> Result<Prepared, StoreError> {
+        let message = Arc::new(PreparedMessage::new(&self.content)?);
+        Ok(Prepared::new(self.uid, message, self.flags, internal_date(self.date, &self.content)))
+    }
+}
+
+impl Incoming for (UidChoice, NewMessage) {
+    fn size(&self) -> usize {
+        self.1.inline_len()
+    }
+
+    fn prepare(self) -> Result<Prepared, StoreError> {
+        let (uid, NewMessage { body, prefix, internal_date, flags }) = self;
+        let message = Arc::new(PreparedMessage::from_stored(body)?);
+        Ok(Prepared { message, prefix: prefix.into(), flags, internal_date, uid })
+    }
+}
 
 /// Splits items into runs of at most `limit` in total, or of one larger item.
 fn split_by_size<T>(
@@ -62,12 +98,6 @@ fn split_by_size<T>(
     runs
 }
 
-fn prepare(foreign: ForeignMessage) -> Result<Prepared, StoreError> {
-    let message = Arc::new(PreparedMessage::new(&foreign.content)?);
-    let date = internal_date(foreign.date, &foreign.content);
-    Ok((foreign.uid, message, foreign.flags, date))
-}
-
 fn add_dropped(all: &mut Vec<Keyword>, dropped: Vec<Keyword>) {
     for keyword in dropped {
         if !all.contains(&keyword) {
@@ -78,30 +108,31 @@ fn add_dropped(all: &mut Vec<Keyword>, dropped: Vec<Keyword>) {
 
 impl LocalAccount {
     /// Adds a batch. With a `turn`, it is prepared at once, but committed only when that comes.
-    pub(crate) async fn add(
+    pub(crate) async fn add<M: Incoming>(
         &self,
-        folder: Folder,
-        messages: Vec<ForeignMessage>,
+        to: Destination,
+        messages: Vec<M>,
         turn: Option<&Turn>,
     ) -> Result<AddedMessages, MailError> {
-        let runs = split_by_size(messages, PREPARED_BYTES, |message| message.content.len());
+        let runs = split_by_size(messages, PREPARED_BYTES, M::size);
         let mut added = AddedMessages::default();
         let (mut command, mut bytes) = (Vec::new(), 0);
-        let runs = prepare_in_background(runs, prepare);
+        let runs = prepare_in_background(runs, M::prepare);
         if let Some(turn) = turn {
             turn.wait().await?;
         }
         for run in runs {
             let run = run.await;
             for message in run.map_err(|error| StoreError::Internal(error.to_string()))? {
-                let len = message.as_ref().ok().map(|(_, message, flags, _)| {
-                    let body = message.stored_len();
-                    let inline = if body <= INLINE_BODY_BYTES { body } else { 0 };
-                    inline + AppendRequest::message_metadata_len(message, flags)
-                });
+                let len =
+                    message.as_ref().ok().map(|Prepared { message, prefix, flags, .. }| {
+                        let body = message.stored_len();
+                        let inline = if body <= INLINE_BODY_BYTES { body } else { 0 };
+                        inline + prefix.len() + AppendRequest::message_metadata_len(message, flags)
+                    });
                 // A failure also ends the command, so that the outcomes stay in order.
                 if len.is_none_or(|len| bytes + len > COMMAND_BYTES) {
-                    self.commit(&folder, mem::take(&mut command), &mut added).await?;
+                    self.commit(&to, mem::take(&mut command), &mut added).await?;
                     bytes = 0;
                 }
                 bytes += len.unwrap_or(0);
@@ -111,20 +142,30 @@ impl LocalAccount {
                 }
             }
         }
-        self.commit(&folder, command, &mut added).await?;
+        self.commit(&to, command, &mut added).await?;
         Ok(added)
     }
 
     /// Sends one command, and appends its outcomes to `added`.
     async fn commit(
         &self,
-        folder: &Folder,
+        to: &Destination,
         messages: Vec<Prepared>,
         added: &mut AddedMessages,
     ) -> Result<(), MailError> {
         if messages.is_empty() {
             return Ok(());
         }
+        let folder = match to {
+            Destination::Folder(folder) => folder,
+            Destination::Kept { folder, is_draft } => {
+                let kept = MailboxRef::Kept { folder: folder.clone(), is_draft: *is_draft };
+                return self.commit_unfiled(kept, messages, added).await;
+            }
+            Destination::Repair => {
+                return self.commit_unfiled(MailboxRef::REPAIR_ONLY, messages, added).await;
+            }
+        };
         let request = AdoptionRequest {
             token: self.token,
             // A replay of the log across a gap can rely on names, but not on IDs.
@@ -147,6 +188,33 @@ impl LocalAccount {
         });
         added.outcomes.extend(outcomes);
         Ok(())
+    }
+
+    /// Like [`LocalAccount::commit`], for messages that go into no folder.
+    async fn commit_unfiled(
+        &self,
+        mailbox: MailboxRef,
+        messages: Vec<Prepared>,
+        added: &mut AddedMessages,
+    ) -> Result<(), MailError> {
+        let restored = |Prepared { message, prefix, flags, internal_date, uid }| match uid {
+            UidChoice::Keep(uid) => {
+                Ok(RestoredMessage { message, prefix, flags, internal_date, uid })
+            }
+            _ => Err(MailError::Refused("a message outside all folders needs its UID".to_owned())),
+        };
+        let messages = messages.into_iter().map(restored).collect::<Result<Vec<_>, _>>()?;
+        added.outcomes.extend(messages.iter().map(|of| AddOutcome::Added(of.uid)));
+        let is_repair = mailbox == MailboxRef::REPAIR_ONLY;
+        let mut sequence = self.take_sequence().await?;
+        let reply =
+            self.store().restore(&mut sequence, self.id, RestoreRequest { mailbox, messages });
+        let reply = reply.await?;
+        self.sequences.lock().push(sequence);
+        match reply {
+            Err(CommandRefusal::NoSuchMailbox) if is_repair => Ok(()),
+            reply => Ok(reply.map(drop)?),
+        }
     }
 
     pub(super) async fn set_flags(
@@ -186,9 +254,9 @@ impl LocalAccount {
 
 /// Parses and compresses runs of messages in the background, in order. Returns a receiver for each
 /// run. A panic in `prepare` fails only the message that caused it.
-fn prepare_in_background(
-    runs: Vec<Vec<ForeignMessage>>,
-    prepare: fn(ForeignMessage) -> Result<Prepared, StoreError>,
+fn prepare_in_background<M: Incoming>(
+    runs: Vec<Vec<M>>,
+    prepare: fn(M) -> Result<Prepared, StoreError>,
 ) -> Vec<oneshot::Receiver<Vec<Result<Prepared, StoreError>>>> {
     let prepare = move |message| {
         catch_unwind(AssertUnwindSafe(|| prepare(message))).unwrap_or_else(|_| {
@@ -250,13 +318,13 @@ mod tests {
         };
         let mut runs = prepare_in_background(vec![[1, 2, 3].map(message).into()], |message| {
             assert!(!message.content.starts_with(b"Subject: 2"), "parser bug");
-            prepare(message)
+            message.prepare()
         });
         let results = runs.remove(0).await.unwrap();
         let [Ok(first), Err(error), Ok(third)] = &results[..] else {
             panic!("expected an error between two messages");
         };
-        assert_eq!([&first.0, &third.0], [&keep(1), &keep(3)]);
+        assert_eq!([&first.uid, &third.uid], [&keep(1), &keep(3)]);
         assert!(error.to_string().contains("cannot parse the message"));
     }
 }

@@ -33,7 +33,7 @@ fn defer(reason: Result<Option<&str>, StoreError>) -> Result<(), SmtpReply> {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_recovery_state::{AbandonedHistory, RepositoryCheck, SiteState};
+    use mailrook_recovery_state::{AbandonedHistory, Fork, RepositoryCheck, SiteState};
     use mailrook_store_api::meta::{MetaCommand, NewAccount};
     use mailrook_store_memory::MemoryCluster;
     use mailrook_types::{Address, Domain, ShardId};
@@ -77,10 +77,10 @@ mod tests {
         assert_eq!(replies(&store).await, [None, rejected, rejected]);
 
         let history = AbandonedHistory { end_ms: 1, forks: [(ShardId::META, Vec::new())].into() };
-        history.record(&store).await.unwrap();
+        Fork::Backup(history).record(&store).await.unwrap();
         assert_eq!(replies(&store).await, [None, deferred, deferred]);
 
-        AbandonedHistory::forget(&store, None).await.unwrap();
+        Fork::forget_backup(&store, None).await.unwrap();
         let check = Some(("/backup".to_owned(), RepositoryCheck::AwaitsRecovery));
         SiteState::update(&store, |state| state.check.clone_from(&check)).await.unwrap();
         assert_eq!(replies(&store).await, [deferred; 3]);

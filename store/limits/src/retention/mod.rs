@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::quota::finite;
 use futures::future::{try_join_all, try_join3};
 use mailrook_meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject, meta_query};
-use mailrook_recovery_state::has_unmerged_history;
+use mailrook_recovery_state::Permissions;
 use mailrook_shard::{CommandRefusal, Retention, RetentionState, retention_call};
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, Mailstore, MailstoreCalls, StoreError};
@@ -168,7 +168,7 @@ pub async fn apply_retention(
         };
         let mut policy = RetentionPolicy::read(directory, &record).await?;
         if state.retention.has_legal_hold && !policy.has_legal_hold {
-            policy.has_legal_hold = has_unmerged_history(directory).await?;
+            policy.has_legal_hold = !Permissions::read(directory).await?.delete;
         }
         let retention = policy.retention(&state);
         let mut sequence = mailstore.open_operation_sequence().await?;

@@ -268,7 +268,7 @@ fn revert(turn: &mut Turn) -> io::Result<String> {
             turn.note(Circumstance::RepeatedRevert);
         }
         if taken < site.last_addition() {
-            turn.note(Circumstance::RevertedJoin);
+            world.ledger().reverted_joins.insert(node.index);
         }
         world.ledger().history.lose_disk(node.index, taken);
         world.ledger().history.fork_before(taken);

@@ -53,7 +53,7 @@ pub fn read(turn: &mut Turn) -> io::Result<String> {
         let Some(id) = email["subject"].as_str().and_then(mail::identify) else {
             continue;
         };
-        ledger.check_name(turn.account, format!("JMAP ID {}", email["id"]), id);
+        ledger.check_name(turn.account, format!("JMAP ID {} in {}", email["id"], jmap.account), id);
         for (_, name) in
             mailboxes.iter().filter(|(mailbox, _)| email["mailboxIds"][mailbox] == true)
         {

@@ -60,6 +60,16 @@ pub fn heal(turn: &mut Turn) -> io::Result<()> {
         }
         operator.round += 1;
         if operator.round >= ROUNDS_MAX * (1 + usize::from(has_acted)) {
+            let reverted = world.ledger().reverted_joins.clone();
+            let is_ready = |node: &Node| {
+                run_for(node, "status --json", STATUS_TIMEOUT)
+                    .json()
+                    .is_ok_and(|it| it["ready"] == true)
+            };
+            if complaints.iter().any(|(node, _)| reverted.contains(&node.index) && !is_ready(node))
+            {
+                operator.turn.note(Circumstance::RevertedJoin);
+            }
             let lines = complaints.iter().map(|(node, text)| format!("{}: {text}", node.name()));
             return Err(io::Error::other(Vec::from_iter(lines).join("\n")));
         }

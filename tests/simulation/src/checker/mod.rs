@@ -130,6 +130,8 @@ pub struct Ledger {
     misdated_messages: usize,
     /// Time at which a pause of a machine last ended.
     pub resumed_at: Duration,
+    /// Nodes that have been reverted to a time before another joined, since the last audit.
+    pub reverted_joins: BTreeSet<usize>,
     pub circumstances: BTreeSet<Circumstance>,
     /// Circumstances that an audit has ended.
     past_circumstances: BTreeSet<Circumstance>,
@@ -156,6 +158,7 @@ impl Ledger {
             may_misdate_queue: false,
             misdated_messages: 0,
             resumed_at: Duration::ZERO,
+            reverted_joins: BTreeSet::new(),
             circumstances: [shape]
                 .into_iter()
                 .chain(plan.has_backup.then_some(Circumstance::Backup))
@@ -239,19 +242,15 @@ impl Ledger {
 
     /// Notes that the site has healed, and that all its mail has been checked.
     pub fn end_audit(&mut self) {
-        use Circumstance::{
-            FailingDisk, Recovery, RepeatedRecovery, RepeatedRevert, Revert, RevertedJoin,
-        };
+        use Circumstance::{FailingDisk, Recovery, RepeatedRecovery, RepeatedRevert, Revert};
         let has_ended = |it: &Circumstance| {
-            matches!(
-                it,
-                FailingDisk | Recovery | RepeatedRecovery | Revert | RepeatedRevert | RevertedJoin
-            )
+            matches!(it, FailingDisk | Recovery | RepeatedRecovery | Revert | RepeatedRevert)
         };
         self.past_circumstances.extend(self.circumstances.extract_if(.., has_ended));
         if std::mem::take(&mut self.may_misdate_queue) {
             self.misdated_messages = self.messages.len();
         }
+        self.reverted_joins.clear();
         self.history.end_audit();
     }
 

@@ -105,7 +105,7 @@ pub enum Circumstance {
     Revert,
     /// Two nodes have been reverted, or one twice, without healing in between.
     RepeatedRevert,
-    /// A node has been reverted to a time before another joined.
+    /// A node that was reverted to a time before another joined does not get ready.
     RevertedJoin,
     LostMachine,
     Damage,

@@ -1,8 +1,6 @@
 //! Search and removal of kept mail.
 
-use mailrook_admin_api::{
-    KeptMessageKind, LegalHoldRequest, LegalHoldScope, RoleGrant, restore_calls,
-};
+use mailrook_admin_api::{KeptMessageKind, LegalHoldRequest, LegalHoldScope, RoleGrant};
 use mailrook_limits::retention::{Autoexpunge, apply_retention};
 use mailrook_shared_state::policies;
 use mailrook_store_api::{
@@ -160,7 +158,8 @@ async fn search_and_restore_find_mail_whose_purge_has_not_ended() {
     delete_many("note").await;
     assert_eq!(found(&server, json!({"subject": "note 199."})).await.len(), 1);
     delete_many("memo").await;
-    let kept = server.client.collect(restore_calls::list_kept(ann(), None)).await.unwrap();
+    let mail = mailrook_migrate_mailbox::AccountMail::connect(server.client.clone(), ann());
+    let kept = mail.copies(mailrook_store_api::shard::KEPT_MAILBOX_ID).await.unwrap();
     assert_eq!(kept.len(), 400);
 }
 

@@ -7,7 +7,7 @@ use mailrook_admin_api::{
 };
 use mailrook_admin_host::SessionHost;
 use mailrook_limits::retention::LegalHold;
-use mailrook_recovery_state::AbandonedHistory;
+use mailrook_recovery_state::{AbandonedHistory, Fork};
 use mailrook_sender::DsnGenerator;
 use mailrook_store_api::{
     MailstoreCalls,
@@ -292,7 +292,7 @@ async fn unmerged_history_stops_the_end_of_kept_mail_and_of_legal_holds() {
     site.run_hours(1).await;
     site.delete(ANN, "Sent", 1).await;
     let history = AbandonedHistory { end_ms: 1, forks: Default::default() };
-    history.record(&site.store).await.unwrap();
+    Fork::Backup(history).record(&site.store).await.unwrap();
     site.set_legal_hold(BOB, false).await;
     site.set("autoexpunge-set", json!({"keep_deleted_days": "none"})).await;
     site.run_hours(1).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mailrook_jmap_mail::visible_copies;
 use mailrook_store_api::{
-    AdoptionRequest, MailstoreCalls, PreparedMessage, StoreError,
+    AdoptionRequest, MailstoreCalls, PreparedMessage, RestoredMessage, StoreError,
     budget::{MemoryUse, ResourceOwner},
     decompress_chunk,
     shard::{
@@ -152,7 +152,12 @@ impl ScheduledMail<'_> {
             token: None,
             mailbox: MailboxRef::Id(status.id),
             uid_validity: status.uid_validity,
-            messages: vec![(uid, message, Flags::system(flags), Timestamp::now())],
+            messages: vec![RestoredMessage::new(
+                uid,
+                message,
+                Flags::system(flags),
+                Timestamp::now(),
+            )],
         };
         let mut sequence = self.mailstore.open_operation_sequence().await?;
         let adopted = self.mailstore.adopt(&mut sequence, row.account, request);

@@ -1,0 +1,222 @@
+//! The return of a node that was taken over from: it yields, restarts without replicas, and has its
+//! former tables merged. Only then does it take replicas again.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use mailrook_cluster::{FormerTables, ImportPosition, Node};
+use mailrook_cold::{ColdReader, ColdView, TierError, read_parts};
+use mailrook_control::PARTNER_WENT_ON;
+use mailrook_kv::{KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView};
+use mailrook_mailbox::{ColdPart, ShardCommand, skip_count};
+use mailrook_pacing::Backoff;
+use mailrook_recovery_state::Fork;
+use mailrook_store_client::{ShardClient, StoreClient};
+use mailrook_types::{ShardId, Timestamp};
+use tokio::time::sleep;
+
+use crate::{
+    HistoryMerger, MergeOutcome, RecoveryAgent, RecoveryError, ReturnedGroup, ReturnedState,
+    agent::blocking,
+    describe_left,
+    fork::ForkRecord,
+    return_record::{ReturnRecord, ReturnStage},
+};
+
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// Time after a merge until the tables that no replica has taken are deleted.
+const REUSED_WITHIN: Duration = Duration::from_secs(3 * 86_400);
+
+/// Maximum number of stored lines on what a merge has left.
+const LINES_MAX: usize = 1000;
+
+const LOG_DAMAGED: &str = "all changes since the takeover, because the Raft log was damaged; the \
+    tables are in the quarantine";
+
+impl RecoveryAgent {
+    /// Durably gives up this node's history for that of a takeover, and restarts. The call blocks.
+    pub(crate) fn yield_to(&self, takeover: u64) -> Result<(), RecoveryError> {
+        let mut returned = self.returned.lock();
+        let access = self.access()?;
+        if let Ok(node) = access.node() {
+            node.fence(PARTNER_WENT_ON);
+        }
+        let left = returned.as_ref().map(|record| record.left.clone()).unwrap_or_default();
+        let record =
+            ReturnRecord { node: access.identity.1, takeover, stage: ReturnStage::Yielded, left };
+        self.files().save_return(&record)?;
+        *returned = Some(record);
+        tracing::warn!("restarting to return as the standby, and to merge this node's changes");
+        self.restart_now();
+        Ok(())
+    }
+
+    /// Changes the record of the return, unless the node has yielded again since `takeover`.
+    pub(crate) fn update_return(
+        &self,
+        takeover: u64,
+        change: impl FnOnce(&mut ReturnRecord),
+    ) -> Result<(), RecoveryError> {
+        let mut returned = self.returned.lock();
+        let known = returned.clone().filter(|record| record.takeover == takeover);
+        let mut record = known.ok_or(RecoveryError::Conflict)?;
+        change(&mut record);
+        self.files().save_return(&record)?;
+        *returned = Some(record);
+        Ok(())
+    }
+
+    /// Completes the return that was under way at this start.
+    pub(crate) async fn finish_return(
+        &self,
+        client: &StoreClient,
+        merger: &Arc<dyn HistoryMerger>,
+    ) {
+        // Without access, the node has just yielded, and its replicas are still in place.
+        let takeover = self.returned.lock().as_ref().map(|record| record.takeover);
+        let Some(takeover) = takeover.filter(|_| self.access().is_ok()) else { return };
+        let mut retry = RETRY;
+        while let Err(error) = self.try_return(takeover, client, merger).await {
+            tracing::warn!(%error, "cannot merge this node's former history yet; will retry");
+            *self.merge_error.lock() = Some(error.to_string());
+            sleep(retry.next_delay()).await;
+        }
+    }
+
+    async fn try_return(
+        &self,
+        takeover: u64,
+        client: &StoreClient,
+        merger: &Arc<dyn HistoryMerger>,
+    ) -> Result<(), RecoveryError> {
+        let known = self.returned.lock().clone().filter(|record| record.takeover == takeover);
+        let Some(record) = known else { return Ok(()) };
+        let mut merged_at = Timestamp::now();
+        if let ReturnStage::Merged(time) = record.stage {
+            merged_at = time;
+        } else {
+            let mut left = self.merge(client, Arc::clone(merger)).await?;
+            left.extend((record.stage == ReturnStage::Yielded).then(|| LOG_DAMAGED.to_owned()));
+            left.iter().for_each(|line| tracing::warn!("{}", describe_left(line)));
+            self.update_return(takeover, |record| {
+                record.stage = ReturnStage::Merged(merged_at);
+                record.left.extend(left);
+                record.left.truncate(LINES_MAX);
+            })?;
+            tracing::warn!("this node's former history is merged, and it now catches up");
+        }
+
+        let node = self.access()?.node()?;
+        blocking(move || node.release_former_tables().map_err(RecoveryError::failed)).await?;
+        Fork::forget_node(client, record.node).await.map_err(RecoveryError::failed)?;
+        *self.merge_error.lock() = None;
+        sleep(REUSED_WITHIN.saturating_sub(Timestamp::now().distance(merged_at))).await;
+        self.discard_merged_tables(client).await
+    }
+
+    /// Deletes the tables that no replica has taken. They may be the last copy of the mail while the
+    /// other node is away, or if this one has gone on without it before it had caught up.
+    async fn discard_merged_tables(&self, client: &StoreClient) -> Result<(), RecoveryError> {
+        let mut retry = RETRY;
+        while Fork::list(client).await.is_err() {
+            sleep(retry.next_delay()).await;
+        }
+        let node = self.access()?.node()?;
+        // The plans from before the return were given up.
+        let has_recovered = self.record().is_some_and(|record| !record.terms.is_empty());
+        blocking(move || {
+            if has_recovered {
+                node.quarantine_merged_tables().map_err(RecoveryError::failed)?;
+            }
+            node.delete_merged_tables().map_err(RecoveryError::failed)
+        })
+        .await
+    }
+
+    /// Runs the merger, and returns the lines on what is left.
+    async fn merge(
+        &self,
+        client: &StoreClient,
+        merger: Arc<dyn HistoryMerger>,
+    ) -> Result<Vec<String>, RecoveryError> {
+        let access = self.access()?;
+        let stores = Vec::from_iter(access.peers.iter().flat_map(|(all, _)| all.store_members()));
+        let node = access.node()?;
+        let tables = blocking(move || node.open_former_tables().map_err(RecoveryError::failed));
+        let (tables, mut forks, mut skips) = (tables.await?, BTreeMap::new(), Vec::new());
+        for shard in Vec::from_iter(tables.keys().copied()) {
+            let Some(fork) = self.fetch_fork(&stores, shard).await? else { continue };
+            let opened = tables[&shard].opened.as_ref().filter(|_| shard != ShardId::META);
+            let reached = opened.and_then(|(store, _)| skip_count(&**store as &dyn ReadView).ok());
+            skips.extend(
+                reached.filter(|count| *count > fork.skips).map(|of| (shard, of - fork.skips)),
+            );
+            forks.insert(shard, fork);
+        }
+        let (node, cold) = (access.node()?, client.cold().clone());
+        let left = blocking(move || {
+            // Without the directory's record, a missing one does not show that a shard is new.
+            let is_new = |shard: &&ShardId| {
+                forks.contains_key(&ShardId::META) && !forks.contains_key(*shard)
+            };
+            for shard in tables.keys().filter(is_new) {
+                node.forget_former_group(*shard).map_err(RecoveryError::failed)?;
+            }
+            let mut outcome = run_merger(&*merger, &tables, forks, &cold)?;
+            let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
+            outcome.damaged.extend(known.map(|(shard, _)| *shard));
+            quarantine_damaged(&node, outcome)
+        });
+        let left = left.await?;
+        // The former history may have skipped too, and a later takeover must not land on its UIDs.
+        for (shard, skipped) in skips {
+            for _ in 0..=skipped {
+                let skip = client.shard_command(shard, ShardCommand::SkipNumbers);
+                skip.await.map_err(RecoveryError::failed)?;
+            }
+        }
+        Ok(left)
+    }
+}
+
+fn run_merger(
+    merger: &dyn HistoryMerger,
+    tables: &BTreeMap<ShardId, FormerTables>,
+    forks: BTreeMap<ShardId, ForkRecord>,
+    cold: &ColdReader,
+) -> Result<MergeOutcome, RecoveryError> {
+    let load = |(shard, fork): (ShardId, ForkRecord)| {
+        let (store, mut batch) = (MemoryStore::new(), KvWriteBatch::default());
+        fork.records.into_iter().for_each(|(key, value)| batch.put(KeySpace::Index, key, value));
+        store.write(batch).map(|()| (shard, (store.snapshot(), fork.position)))
+    };
+    let forks: Result<BTreeMap<ShardId, (_, ImportPosition)>, KvError> =
+        forks.into_iter().map(load).collect();
+    let (forks, mut groups) = (forks.map_err(RecoveryError::failed)?, BTreeMap::new());
+    let fetch = |part: &ColdPart| -> Result<Vec<u8>, TierError> {
+        Ok(read_parts(&*cold.store()?, &[*part], 0)?.concat())
+    };
+    let ends = Vec::from_iter(tables.iter().filter_map(|(shard, tables)| {
+        let (store, position) = tables.opened.as_ref()?;
+        Some((*shard, ColdView { state: &**store as &dyn ReadView, fetch: &fetch }, *position))
+    }));
+    for (shard, view, position) in &ends {
+        let end = ReturnedState { view, position: *position };
+        let fork =
+            forks.get(shard).map(|(view, position)| ReturnedState { view, position: *position });
+        // Tables that end before the fork have nothing that the cluster lacks.
+        let fork = fork.map(|fork| if fork.position.index > position.index { end } else { fork });
+        groups.insert(*shard, ReturnedGroup { fork, end });
+    }
+    merger.merge(&groups).map_err(RecoveryError::Failed)
+}
+
+fn quarantine_damaged(node: &Node, outcome: MergeOutcome) -> Result<Vec<String>, RecoveryError> {
+    let mut left = Vec::new();
+    for shard in outcome.damaged {
+        node.mark_former_tables_damaged(shard).map_err(RecoveryError::failed)?;
+        left.push(format!("the damaged part of group {shard}, whose tables are in the quarantine"));
+    }
+    left.extend(outcome.left);
+    Ok(left)
+}

@@ -1,0 +1,81 @@
+//! The command's steps that are particular to a pair with a primary and a standby.
+
+use mailrook_admin_cli::CliError;
+use mailrook_recovery::{PairPlan, Plan, Survey, check_split, describe_left, keep_node};
+use mailrook_types::Timestamp;
+
+use crate::{GO_AHEAD, Recover, channel::Channel, summary::Summary, to_cli};
+
+impl Recover<'_> {
+    /// Ends a split of the pair in favour of the node `name`.
+    pub(crate) fn keep(&self, channel: &Channel, name: &str) -> Result<(), CliError> {
+        self.runtime.block_on(check_split(channel.agent(), Some(name))).map_err(to_cli)?;
+        let mut summary = Summary::new(self);
+        summary.say(&format!(
+            "{name} stays the primary, and restarts. The other node becomes its standby, and adds \
+             the mail and the revocations that only it has. Its other changes are given up."
+        ));
+        if !self.arguments.dry_run {
+            self.confirm(GO_AHEAD)?;
+            self.runtime.block_on(keep_node(channel.agent(), name)).map_err(to_cli)?;
+        }
+        summary.finish()
+    }
+
+    /// Says where a node that has returned keeps the mail that a recovery cannot use.
+    pub(crate) fn former_tables_note(&self) -> String {
+        if !self.files.has_returned() {
+            return String::new();
+        }
+        format!(
+            " If this node has not caught up since its return, try to start the other one. This \
+             node's earlier mail is in {}, below `unmerged`, `merged` and `groups/*/staging`: keep \
+             a copy of that directory.",
+            self.files.store.display()
+        )
+    }
+
+    /// Lists what the merges of returned nodes have left, and has `status` forget it. A run that has
+    /// recovered something leaves that to the next.
+    pub(crate) fn dismiss_unmerged(
+        &self,
+        survey: &Survey<'_>,
+        summary: &mut Summary<'_>,
+    ) -> Result<(), CliError> {
+        let lines = survey.nodes.values().flat_map(|node| &node.unmerged);
+        let lines = String::from_iter(lines.map(|line| format!("\n  {}", describe_left(line))));
+        if lines.is_empty() || summary.has_plan() {
+            return Ok(());
+        }
+        summary.say(&format!("The merge of a former primary reports:{lines}"));
+        if self.arguments.dry_run {
+            return Ok(());
+        }
+        self.confirm("Remove them from `mailrook status`?")?;
+        self.runtime.block_on(survey.dismiss_unmerged()).map_err(to_cli)
+    }
+}
+
+/// Describes a plan that declares a node of a pair lost.
+pub(crate) fn describe_pair(survey: &Survey<'_>, plan: &Plan, pair: PairPlan) -> String {
+    let (stays, absent) = (survey.names([&pair.stays]), survey.names([&pair.absent]));
+    if plan.groups.is_empty() {
+        return format!(
+            "{stays} goes on without its standby {absent}, which catches up when it returns. Nothing \
+             is lost, unless {absent} has taken over."
+        );
+    }
+    let latest = plan.groups.iter().filter_map(|shard| survey.latest_replica(*shard));
+    let latest = Timestamp(latest.map(|(_, replica)| replica.log_time_ms).max().unwrap_or(0));
+    let synced = survey.nodes.get(&pair.stays).and_then(|node| node.synced);
+    // The latest entry of one group says nothing about the others.
+    let doubt = match synced {
+        Some(_) => "",
+        None => " The standby has not caught up since it started, so it may lack earlier mail too.",
+    };
+    format!(
+        "{stays} takes over as the primary, and restarts. It last heard from {absent} at {}. \
+         Anything later may be missing until {absent} returns, as the standby, and is merged.{doubt}",
+        synced.unwrap_or(latest).rfc3339()
+    )
+}

@@ -1,0 +1,388 @@
+//! Merge of one account: its new mail, its removals and its revocations.
+
+use std::collections::{HashMap, HashSet};
+
+use mailrook_admin_api::{AdminRequest, RestoredSubject, counted};
+use mailrook_restore::{
+    account::AccountRestore,
+    account_report::AccountReport,
+    account_state::{AccountState, PastMailbox, PastMessage},
+    dkim::restore_keys,
+    error::RestoreError,
+    kept_mail::retain_messages,
+    live_account::LiveAccount,
+    mail_plan::{FolderPlan, MailPlanner, Placement},
+    mail_writer::{MailWriter, message_origin},
+    policies::restore_own_policies,
+    recreated::Object,
+    shares::{PastShares, past_grants},
+};
+use mailrook_restore_plan::{LiveMail, PRIVATE_FOLDER, Rules, first_new_id};
+use mailrook_store_api::{
+    meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list},
+    shard::MailboxInfo,
+};
+use mailrook_types::{Address, Domain, MailboxId, MailboxName, MessageId};
+
+use crate::{
+    MergeReport,
+    access::{LiveAccess, REBIND_ADVICE, same_account},
+    history::{Directories, History},
+    legal_holds::NewLegalHolds,
+    shares::{SharedAccount, live_name},
+};
+
+/// Policies that a recreated account keeps. Each allows less than its absence would.
+const RESTRICTIONS: [PolicyKind; 2] = [PolicyKind::DISABLEMENT, PolicyKind::SENDING_HOLD];
+
+/// Merge of the accounts at the end of a history.
+pub(crate) struct AccountMerge<'a> {
+    pub restore: &'a AccountRestore<'a>,
+    pub history: &'a History<'a>,
+    pub past: Directories<'a>,
+    pub holds: &'a NewLegalHolds,
+    pub access: &'a LiveAccess,
+    pub added_domains: HashSet<Domain>,
+}
+
+/// State of an account at the fork.
+pub(crate) struct AccountAtFork {
+    next_id: MessageId,
+    mailboxes: HashMap<MailboxId, MailboxInfo>,
+    has_legal_hold: bool,
+}
+
+impl<'a> AccountMerge<'a> {
+    /// True if the site never had the account, or if nothing shows that it did.
+    pub(crate) fn is_new(&self, record: &AccountRecord) -> Result<bool, RestoreError> {
+        let at_fork = self.past.at_fork.map(|of| same_account(of, record)).transpose()?.flatten();
+        Ok(at_fork.is_none() && !self.restore.live.has_original(record))
+    }
+
+    /// Merges an account into its counterpart, or recreates it if it `is_new`.
+    pub(crate) fn merge(
+        &mut self,
+        record: &AccountRecord,
+        is_new: bool,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        let restore = self.restore;
+        let (destination, is_taken) = match restore.live.locate(record, restore.server) {
+            Err(RestoreError::Refused(_)) => (None, true),
+            located => (located?, false),
+        };
+        let mut target =
+            LiveAccount::new(destination.clone().unwrap_or(record.address.clone()), restore.server);
+        target.monitor = restore.monitor;
+        if destination.is_some() {
+            target.list_folders()?;
+        }
+        restore.observer.progress(&format!("{}: reading its mail", record.address));
+        AccountState::salvage(self.history.end, (record.shard, record.id), None, |at_end| {
+            if destination.is_none() && is_new {
+                return self.recreate(record, is_taken, at_end, report);
+            } else if destination.is_none() {
+                let note =
+                    format!("{} has been removed, so its new mail is left out.", record.address);
+                report.notes.insert(note);
+                let why = "it has been removed, and its mail is under a legal hold".to_owned();
+                let is_held = at_end.retention()?.retention.has_legal_hold;
+                return if is_held { Err(RestoreError::Refused(why)) } else { Ok(()) };
+            }
+            let at_fork = self.compare_with_fork(record, &target, at_end, report)?;
+            self.add_mail(
+                (record, at_end),
+                at_fork.as_ref(),
+                &mut target,
+                Placement::default(),
+                report,
+            )
+        })
+    }
+
+    /// Repeats the revocations of shares and forwarding, and returns the state at the fork if it is known.
+    fn compare_with_fork(
+        &self,
+        record: &AccountRecord,
+        live: &LiveAccount<'_>,
+        at_end: &AccountState<'_>,
+        report: &mut MergeReport,
+    ) -> Result<Option<AccountAtFork>, RestoreError> {
+        let directory = self.past.at_fork.unwrap_or(self.past.at_end);
+        let Some(before) = same_account(directory, record)? else { return Ok(None) };
+        // Each shard has its own fork, and the account may have been moving.
+        for shard in [before.shard, record.shard] {
+            let fork = self.history.forks.get(&shard);
+            let Some(fork) = fork.filter(|fork| !fork.is_end || shard == record.shard) else {
+                continue;
+            };
+            let read =
+                AccountState::salvage_on_shard(fork.state, (shard, record.id), None, |at_fork| {
+                    let Some(known) = AccountAtFork::read(&at_fork)? else { return Ok(None) };
+                    // In a damaged account, everything would look revoked.
+                    if self.restore.live.has_original(record) && at_end.replay.problems.is_empty() {
+                        let account = SharedAccount { live, at_fork: &at_fork, at_end };
+                        let revoked = (account.narrow_shares(
+                            &past_grants(directory, record.id)?,
+                            self.access,
+                            report,
+                        ))
+                        .and_then(|()| account.narrow_forwarding(report));
+                        report.unless_lost(&format!("Shares of {}", live.address), revoked)?;
+                    }
+                    Ok(Some(known))
+                });
+            match read {
+                Ok(None) | Err(RestoreError::Damaged(_)) => {}
+                known => return known,
+            }
+        }
+        // An account gets its records with its first use.
+        if !self.history.forks.contains_key(&before.shard) {
+            report
+                .not_copied
+                .insert(format!("any change to the shares or forwarding of {}", live.address));
+        }
+        Ok(None)
+    }
+
+    /// Repeats the removals, and adds the new messages and the kept mail.
+    fn add_mail(
+        &self,
+        (record, state): (&AccountRecord, &AccountState<'_>),
+        at_fork: Option<&AccountAtFork>,
+        target: &mut LiveAccount<'_>,
+        placement: Placement,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        let restore = self.restore;
+        let address =
+            if placement.is_staged { record.address.clone() } else { target.address.clone() };
+        let result = &mut AccountReport::new(address, restore.dry_run);
+        result.losses.extend(state.replay.problems.iter().cloned());
+        let (mut had, mut live) = (state.contents()?, LiveMail::default());
+        // The shard alone may have lost a legal hold that the directory still has.
+        let is_newly_held = self.holds.covers(record.id)
+            || state.retention()?.retention.has_legal_hold
+                && !at_fork.is_some_and(|of| of.has_legal_hold);
+        let (exists, mut removed) = (!target.folders.is_empty(), state.removed_bodies()?);
+        if exists && !placement.is_staged {
+            let marked = target.removed_bodies()?;
+            let count = (&removed - &marked).len() as u64;
+            let verb = if restore.dry_run { "Would repeat" } else { "Repeated" };
+            let note =
+                format!("{verb} `message remove` for {}.", counted(count, "message", "messages"));
+            report.notes.extend((count > 0).then(|| format!("{}: {note}", result.address)));
+            removed.extend(marked);
+            if is_newly_held || at_fork.map(|of| of.next_id) != state.next_id()? {
+                live = target.list_mail(None, true)?;
+            }
+        }
+        live.removed = removed;
+        let (recorded, shares_ids) =
+            (at_fork.map(|of| of.next_id), restore.live.has_original(record));
+        let kept = state.kept()?;
+        let all = Vec::from_iter(
+            had.iter().chain(&kept).flat_map(|of| &of.messages).map(PastMessage::copy),
+        );
+        let first_new = if shares_ids {
+            first_new_id(&all, &live, recorded)
+        } else {
+            recorded.unwrap_or(MessageId(0))
+        };
+        if at_fork.is_some_and(|at_fork| at_fork.has_other_changes(&had)) {
+            report.not_copied.insert(format!(
+                "flags, moves, deletions or renamed folders of {}",
+                result.address
+            ));
+        }
+        let is_new = |message: &PastMessage| message.entry.message >= first_new;
+        // An empty folder is added if it is new. The others show which old messages are still filed.
+        let is_new_folder = |of: &PastMailbox| match at_fork {
+            Some(at_fork) => !at_fork.mailboxes.contains_key(&of.info.status.id),
+            None => !shares_ids,
+        };
+        had.retain(|of| !of.messages.is_empty() || is_new_folder(of));
+        let mut sent = had.clone();
+        retain_messages(&mut sent, is_new);
+        let mut kept = state.mail_to_keep(is_newly_held, &live.removed, &sent)?;
+        retain_messages(&mut kept, |message| is_newly_held || is_new(message));
+
+        let shares = &PastShares::load(restore, record, &result.address)?;
+        let mut named = Vec::new();
+        for mut past in had {
+            let is_shared =
+                at_fork.is_some_and(|of| of.mailboxes.contains_key(&past.info.status.id));
+            let name = live_name(target, &past.info, is_shared, shares_ids)
+                .unwrap_or(&past.info.name)
+                .clone();
+            let name = match past.messages.iter().any(is_new) {
+                true => private_name(&name, &mut past, target, shares, result)?,
+                false => name,
+            };
+            named.push((name, past));
+        }
+        let planner = MailPlanner { restore, shares, target, placement };
+        let mut folders =
+            planner.plan(named, &live, Rules::Merge { first_new, shares_ids }, result)?;
+        drop_merged(&mut folders, record, target, result)?;
+        let mut writer =
+            MailWriter { restore, record, state, shares, target, placement, report: result };
+        let written = writer.write(&folders, false).and_then(|()| {
+            report.notes.extend(writer.report.notes.drain(..).filter(|_| !placement.is_staged));
+            writer.restore_kept(kept, &live)
+        });
+        // These only say what has been merged.
+        result.notes.clear();
+        if written.is_ok() {
+            report.add(result);
+        }
+        written
+    }
+
+    /// Creates an account without any access, under another address if its own `is_taken`.
+    fn recreate(
+        &mut self,
+        record: &AccountRecord,
+        is_taken: bool,
+        at_end: &AccountState<'_>,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        let (restore, own) = (self.restore, &record.address);
+        let spare = Address::parse(&format!("recovered-{}@{}", record.id, own.domain));
+        let address = match spare {
+            _ if !is_taken => own.clone(),
+            spare => spare.map_err(|error| RestoreError::Refused(error.to_string()))?,
+        };
+        let is_bound = has_sso_binding(restore, record)?;
+        let (enabled, credentials) = (record.enabled && !is_bound, Vec::new());
+        let bare =
+            &AccountRecord { address: address.clone(), enabled, credentials, ..record.clone() };
+        if !restore.live.has_domain(&own.domain) && self.added_domains.insert(own.domain.clone()) {
+            if !restore.dry_run {
+                let without_keys = !restore_keys(restore, &own.domain)?;
+                restore.server.send(AdminRequest::domain_add(own.domain.clone(), without_keys))?;
+            }
+            report.recreated.insert(format!("the domain {}", own.domain));
+        }
+        let mut target = LiveAccount::new(address.clone(), restore.server);
+        if !restore.dry_run {
+            target = LiveAccount::stage(restore.directory, restore.live, bare, restore.server)?;
+            target.monitor = restore.monitor;
+            target.discard_unknown(&at_end.contents()?)?;
+        }
+        let placement = Placement { is_staged: true, ..Placement::default() };
+        self.add_mail((bare, at_end), None, &mut target, placement, report)?;
+        if !restore.dry_run {
+            let (user, name) = (&target.address, address.to_string());
+            let subject =
+                (PolicySubject::Account(record.id), RestoredSubject::Account(user.clone()));
+            restore_own_policies(
+                restore,
+                user,
+                subject,
+                Object::Account(record),
+                &name,
+                &RESTRICTIONS,
+            )?;
+            target.publish(bare, restore.observer)?;
+        }
+        report.revoked.extend(is_bound.then(|| format!("logins of {address}, {REBIND_ADVICE}")));
+        report.recreated.insert(address.to_string());
+        if is_taken {
+            report.notes.insert(format!(
+                "{own} has another owner, so its mail is in {address}. If that is the same person: \
+                 `mailrook export {address} --to maildir:DIR && mailrook import {own} --from maildir:DIR`."
+            ));
+        } else if !record.credentials.is_empty() && record.ldap_id().is_none() {
+            report.needs_password.insert(address.to_string());
+        }
+        Ok(())
+    }
+}
+
+impl AccountAtFork {
+    /// Returns `None` unless the shard had all of the account.
+    pub(crate) fn read(state: &AccountState<'_>) -> Result<Option<AccountAtFork>, RestoreError> {
+        let Some(next_id) = state.next_id()? else { return Ok(None) };
+        let mailboxes =
+            state.mailboxes()?.mailboxes.into_iter().map(|of| (of.status.id, of)).collect();
+        Ok(Some(AccountAtFork {
+            next_id,
+            mailboxes,
+            has_legal_hold: state.retention()?.retention.has_legal_hold,
+        }))
+    }
+
+    /// True if the mailboxes or messages of the fork have changed in `end`.
+    pub(crate) fn has_other_changes(&self, end: &[PastMailbox]) -> bool {
+        let remaining = end.iter().filter(|of| self.mailboxes.contains_key(&of.info.status.id));
+        remaining.count() < self.mailboxes.len()
+            || end.iter().any(|PastMailbox { info, messages, .. }| {
+                let mut old = messages.iter().filter(|of| of.entry.message < self.next_id);
+                let Some(before) = self.mailboxes.get(&info.status.id) else {
+                    return old.next().is_some();
+                };
+                before.name != info.name
+                    || before.status.messages != old.clone().count() as u64
+                    || old.any(|of| of.entry.modseq > before.status.highest_modseq)
+            })
+    }
+}
+
+/// Finds a folder for the mail of `past` that has no readers whom that lacked: `name`, or one below
+/// [`PRIVATE_FOLDER`].
+fn private_name(
+    name: &MailboxName,
+    past: &mut PastMailbox,
+    target: &LiveAccount<'_>,
+    shares: &PastShares<'_>,
+    report: &mut AccountReport,
+) -> Result<MailboxName, RestoreError> {
+    let mut private = name.clone();
+    while target.folders.contains_key(private.as_str())
+        && !shares.added_readers(&past.acl, &target.shares(private.as_str())?.0)?.is_empty()
+    {
+        let longer = MailboxName::parse(&format!("{PRIVATE_FOLDER}/{private}"));
+        private = longer
+            .map_err(|error| RestoreError::Refused(format!("{name} has new readers: {error}")))?;
+        past.acl.clear();
+    }
+    if private != *name {
+        let note = format!(
+            "{}: While {name} has new readers, its mail goes to {private}.",
+            report.address
+        );
+        report.notes.push(note);
+    }
+    Ok(private)
+}
+
+/// Leaves out the messages that an earlier merge has added, and that users have since deleted for good.
+fn drop_merged(
+    folders: &mut [FolderPlan],
+    record: &AccountRecord,
+    target: &LiveAccount<'_>,
+    report: &mut AccountReport,
+) -> Result<(), RestoreError> {
+    for FolderPlan { past: PastMailbox { info, messages, .. }, name, result } in folders {
+        if let Some(folder) = target.folders.get(name.as_str()) {
+            let origins = messages.iter().map(|of| message_origin(record, info, of)).collect();
+            let mut known = target
+                .mail(|mail| async move { mail.find_origins(folder, origins).await })?
+                .into_iter();
+            messages.retain(|_| known.next().flatten().is_none());
+            report.mailboxes[*result].missing = messages.len();
+        }
+    }
+    Ok(())
+}
+
+fn has_sso_binding(
+    restore: &AccountRestore<'_>,
+    record: &AccountRecord,
+) -> Result<bool, RestoreError> {
+    let own = PolicySelection::Referring(PolicySubject::Account(record.id));
+    let policies = restore.directory.list(meta_list::policies(own))?;
+    Ok(policies.iter().any(|policy| policy.key.kind == PolicyKind::SSO_SUBJECT))
+}

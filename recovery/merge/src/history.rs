@@ -1,0 +1,242 @@
+//! The steps of a merge, which are the same for every source.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    thread,
+    time::{Duration, Instant},
+};
+
+use mailrook_restore::{
+    account::AccountRestore,
+    account_state::DirectoryState,
+    admin_connection::AdminConnection,
+    current_names::CurrentNames,
+    error::RestoreError,
+    lease::RestoreLease,
+    live_directory::{LiveDirectory, is_staging_address},
+    observer::RestoreObserver,
+    recreated::Recreated,
+    selection::Selection,
+    source::GroupSource,
+};
+use mailrook_store_api::meta::{AccountRecord, meta_query};
+use mailrook_types::{AccountId, ShardId, Timestamp};
+
+use crate::{
+    MergeReport,
+    access::{AccessComparison, LiveAccess},
+    account::AccountMerge,
+    differences,
+    legal_holds::NewLegalHolds,
+    queue, settings, shares,
+};
+
+const UNKNOWN_DIRECTORY: &str = "The moment to which the accounts were set back is unknown. So \
+     removed accounts may return, and changes to aliases, masters, SMTP clients and other settings \
+     are neither applied nor listed: check them.";
+
+/// Maximum wait for the skip of UIDs, which the coordinator attempts in each archiving round.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(120);
+const SKIP_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// History to merge.
+pub(crate) struct History<'a> {
+    /// Its last state.
+    pub end: &'a dyn GroupSource,
+    /// Groups whose fork is known.
+    pub forks: BTreeMap<ShardId, ForkPoint<'a>>,
+    /// Time up to which the site's grants are part of this history too; `None` if that is unknown.
+    pub shared_until: Option<Timestamp>,
+    /// False if an account is sure to be as it was at the fork.
+    pub has_changed: &'a dyn Fn(&AccountRecord) -> bool,
+}
+
+/// Last state of a group that both histories share.
+#[derive(Clone, Copy)]
+pub(crate) struct ForkPoint<'a> {
+    /// All of the directory, and at least the [outline](mailrook_mailbox::read_outline) of a shard.
+    pub state: &'a dyn GroupSource,
+    /// Log time.
+    pub time: Timestamp,
+    /// True if the other history ends here, so that the site has all of the group.
+    pub is_end: bool,
+}
+
+/// The directory of a history.
+#[derive(Clone, Copy)]
+pub(crate) struct Directories<'a> {
+    /// State at the fork, if that is known.
+    pub at_fork: Option<&'a DirectoryState<'a>>,
+    pub at_end: &'a DirectoryState<'a>,
+}
+
+/// Settings of a merge.
+pub(crate) struct Merge<'a> {
+    pub server: &'a AdminConnection,
+    pub observer: &'a dyn RestoreObserver,
+    /// False if another run has completed the merge while this one waited for the lease.
+    pub is_pending: &'a dyn Fn() -> Result<bool, RestoreError>,
+}
+
+impl Merge<'_> {
+    /// Merges a history, except for the steps that `report` has from an earlier attempt.
+    pub(crate) fn run(
+        &self,
+        history: &History<'_>,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        DirectoryState::salvage(history.end, |at_end| match history.forks.get(&ShardId::META) {
+            Some(fork) => DirectoryState::salvage(fork.state, |at_fork| {
+                self.merge(history, Directories { at_fork: Some(at_fork), at_end }, report)
+            }),
+            None => self.merge(history, Directories { at_fork: None, at_end }, report),
+        })
+    }
+
+    fn merge(
+        &self,
+        history: &History<'_>,
+        past: Directories<'_>,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        let (server, dry_run) = (self.server, report.dry_run);
+        let fork = history.forks.get(&ShardId::META);
+        // These wait neither for the lease nor for any account.
+        report.step("Revocations", None, |report| self.revoke(history, past, report))?;
+        let holds = &match fork {
+            Some(fork) if fork.is_end => NewLegalHolds::default(),
+            _ => NewLegalHolds::read(past.at_end, fork.map(|fork| fork.time))?,
+        };
+        let unset_holds = holds.set(server, past.at_end, report)?;
+        let live = &LiveDirectory::load(server)?;
+        let mut failure = queue::repeat_deletions(server, history, live, report).err();
+
+        let acquire = || RestoreLease::acquire(server, &|text| self.observer.warn(text));
+        let lease = (!dry_run).then(acquire).transpose()?;
+        if lease.as_ref().is_some_and(|lease| lease.has_waited) {
+            // The other run may have caused the refusals.
+            report.problems.clear();
+            if !(self.is_pending)()? {
+                report
+                    .notes
+                    .insert("Another run of this command has restored the mail.".to_owned());
+                return Ok(());
+            }
+            self.revoke(history, past, report)?;
+        }
+        if let Some(gap) = &past.at_end.gap {
+            report.problems.insert(format!("Some changes to accounts are lost: {}", gap.cause));
+        }
+        if !dry_run {
+            self.wait_for_skip()?;
+        }
+        let restore = &AccountRestore {
+            source: None,
+            directory: past.at_end,
+            live: &LiveDirectory::load(server)?,
+            selection: &Selection::default(),
+            into_folder: None,
+            dry_run,
+            server,
+            recreated: &Recreated::new(server),
+            observer: self.observer,
+            monitor: lease.as_ref().map(RestoreLease::monitor),
+        };
+        let names = CurrentNames::load(past.at_end, restore.live)?;
+        let access = &LiveAccess::load(server)?;
+        let mut accounts =
+            AccountMerge { restore, history, past, holds, access, added_domains: HashSet::new() };
+        let mut lacks_account = false;
+        for record in
+            past.at_end.accounts()?.into_iter().filter(|of| !is_staging_address(&of.address))
+        {
+            let is_new = accounts.is_new(&record)?;
+            if is_new || holds.covers(record.id) || (history.has_changed)(&record) {
+                let record = &names.record(record);
+                let merge = |report: &mut MergeReport| accounts.merge(record, is_new, report);
+                // One account that is unavailable must not hold back the others.
+                let error =
+                    report.step(&record.address.to_string(), Some(record.shard), merge).err();
+                lacks_account |= is_new && error.is_some();
+                failure = failure.or(error);
+            }
+        }
+        // Legal holds and queued mail may be for the accounts that were recreated.
+        if !lacks_account {
+            if !unset_holds.is_empty() {
+                let problems = holds.set(server, past.at_end, report)?;
+                report.problems.extend(problems);
+            }
+            let live = &LiveDirectory::load(server)?;
+            queue::merge(&AccountRestore { live, ..*restore }, history, report)?;
+        }
+        if let Some(at_fork) = past.at_fork {
+            let changes = differences::between(at_fork, past.at_end)?;
+            report.not_copied.extend(changes.iter().map(|(how, what)| format!("{how}: {what}")));
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Repeats the revocations that the directory holds.
+    fn revoke(
+        &self,
+        history: &History<'_>,
+        past: Directories<'_>,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        let fork = history.forks.get(&ShardId::META);
+        if fork.is_some_and(|fork| fork.is_end) {
+            return Ok(());
+        }
+        report.notes.extend(fork.is_none().then(|| UNKNOWN_DIRECTORY.to_owned()));
+        let lost = || RestoreError::Damaged("the record of the takeover is lost".to_owned());
+        let comparison = AccessComparison {
+            live: &LiveAccess::load(self.server)?,
+            at_fork: past.at_fork,
+            at_end: past.at_end,
+            fork_time: fork.map(|fork| fork.time),
+            end_time: history.shared_until.ok_or_else(lost)?,
+            signed_out: past.signed_out()?,
+        };
+        for revocation in comparison.revocations()? {
+            if report.revoke(self.server, revocation.what, &revocation.request)? {
+                report.needs_password.extend(revocation.needs_password);
+            }
+        }
+        let Some(at_fork) = past.at_fork else { return Ok(()) };
+        settings::revoke(self.server, at_fork, past.at_end, report)?;
+        shares::remove_members(self.server, at_fork, past.at_end, report)
+    }
+
+    /// Waits until new messages get UIDs that no other history has used.
+    fn wait_for_skip(&self) -> Result<(), RestoreError> {
+        let started = Instant::now();
+        while self.server.histories()?.1 {
+            if started.elapsed() > SKIP_TIMEOUT {
+                return Err(RestoreError::Unavailable(
+                    "the revocations are applied, but the server cannot take the mail yet: see \
+                     `mailrook status`, and repeat the command"
+                        .to_owned(),
+                ));
+            }
+            self.observer.progress("waiting for the server to skip the UIDs of the lost mail");
+            thread::sleep(SKIP_POLL_INTERVAL);
+        }
+        Ok(())
+    }
+}
+
+impl Directories<'_> {
+    /// Lists the accounts that have ended a session after the fork.
+    pub(crate) fn signed_out(&self) -> Result<HashSet<AccountId>, RestoreError> {
+        let Some(at_fork) = self.at_fork else { return Ok(HashSet::new()) };
+        let last = at_fork.read(meta_query::revocations(None))?.last;
+        Ok(self
+            .at_end
+            .read(meta_query::revocations(Some(last)))?
+            .accounts
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+}

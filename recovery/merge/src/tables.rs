@@ -1,0 +1,174 @@
+//! The history in the tables of a former primary, which that node's own server merges.
+
+use std::collections::BTreeMap;
+
+use mailrook_admin_api::{AdminClient, AdminRequest};
+use mailrook_admin_host::RestoreMonitor;
+use mailrook_backup::BackupCatalog;
+use mailrook_cluster::ImportPosition;
+use mailrook_config::Config;
+use mailrook_kv::{KeySpace, KvError, ScanDirection};
+use mailrook_mailbox::{account_digest, cold::find_cold_part};
+use mailrook_recovery::{HistoryMerger, MergeOutcome, ReturnedState, ReturnedTables};
+use mailrook_restore::{
+    admin_connection::AdminConnection,
+    error::{RestoreError, damaged, failed},
+    source::{EntryVisitor, GroupSource, RecordVisitor},
+};
+use mailrook_store_api::meta::AccountRecord;
+use mailrook_types::{ShardId, Timestamp};
+use parking_lot::Mutex;
+
+use crate::{
+    MergeReport, backup,
+    history::{ForkPoint, History, Merge},
+};
+
+/// Merges a returned node's tables through its own admin socket.
+pub struct TableMerger {
+    config: Config,
+    /// Result of the attempts so far.
+    report: Mutex<MergeReport>,
+}
+
+/// Tables, read like a backup whose snapshots are followed by no log.
+pub(crate) struct Tables<'a>(pub BTreeMap<ShardId, ReturnedState<'a>>);
+
+impl TableMerger {
+    /// Creates the merger of the server with this configuration.
+    pub fn new(config: Config) -> TableMerger {
+        TableMerger { config, report: Mutex::default() }
+    }
+
+    /// Forgets the histories in the backup of which these tables had every entry.
+    fn forget_backups(
+        &self,
+        server: &AdminConnection,
+        tables: &Tables<'_>,
+    ) -> Result<(), RestoreError> {
+        let (histories, _) = server.histories()?;
+        let status =
+            (!histories.is_empty()).then(|| server.send(AdminRequest::status())).transpose()?;
+        let Some(own) = status.and_then(|status| status.backup) else { return Ok(()) };
+        let access =
+            mailrook_backup_service::configured_access(&self.config.backup).map_err(failed)?;
+        let target = mailrook_backup_service::target(&own.to, &access).map_err(failed)?;
+        let catalog = BackupCatalog::open(&target)?;
+        let (snapshots, held) = (catalog.snapshots()?, catalog.abandoned_ends()?);
+        // After a rollback, other entries may have the same positions.
+        for history in histories.iter().filter(|history| !held.contains(&history.end_ms)) {
+            let mut is_merged = true;
+            for shard in history.forks.keys() {
+                let mut ends = catalog.timeline_ends(shard.0, &snapshots)?.into_iter();
+                let own = tables.0.get(shard).map(|of| (of.position.term, of.position.index));
+                let end = ends.rfind(|end| end.time_ms <= history.end_ms);
+                is_merged &= end.map(|end| (end.term, end.index)) <= own;
+            }
+            if is_merged {
+                backup::forget(server, &target, history.end_ms)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl HistoryMerger for TableMerger {
+    fn merge(&self, groups: &ReturnedTables<'_>) -> Result<MergeOutcome, String> {
+        let server = &AdminConnection::new(AdminClient::new(&self.config.admin.socket));
+        let end = &Tables(groups.iter().map(|(shard, of)| (*shard, of.end)).collect());
+        let state =
+            &Tables(groups.iter().filter_map(|(shard, of)| Some((*shard, of.fork?))).collect());
+        let forks = state.0.iter().map(|(shard, fork)| {
+            let is_end = fork.position == end.0[shard].position;
+            (*shard, ForkPoint { state, time: Timestamp(fork.position.time_ms), is_end })
+        });
+        let history = History {
+            end,
+            forks: forks.collect(),
+            // Both histories have run at the same time.
+            shared_until: state.0.get(&ShardId::META).map(|fork| Timestamp(fork.position.time_ms)),
+            has_changed: &|account| {
+                end.digest(account).is_none_or(|now| Some(now) != state.digest(account))
+            },
+        };
+        let merge =
+            Merge { server, observer: &RestoreMonitor::new("", None), is_pending: &|| Ok(true) };
+        let report = &mut *self.report.lock();
+        match merge.run(&history, report) {
+            // Without the directory, no mail can be matched to an account.
+            Err(RestoreError::Damaged(why)) => {
+                report.problems.insert(format!(
+                    "mail and revocations, because the directory is damaged: {why}"
+                ));
+                report.incomplete.extend(groups.keys());
+            }
+            merged => merged.map_err(|error| error.to_string())?,
+        }
+        if report.is_complete() {
+            // After an error, `status` goes on asking for the key.
+            drop(self.forget_backups(server, end));
+        }
+        Ok(MergeOutcome { left: report.lines(), damaged: report.incomplete.clone() })
+    }
+}
+
+impl Tables<'_> {
+    /// Digest of all of an account's records.
+    pub(crate) fn digest(&self, account: &AccountRecord) -> Option<[u8; 32]> {
+        account_digest(self.0.get(&account.shard)?.view, account.id).ok()
+    }
+
+    fn group(&self, shard: ShardId) -> Result<&ReturnedState<'_>, RestoreError> {
+        self.0
+            .get(&shard)
+            .ok_or_else(|| damaged(format!("the tables of group {shard} do not open")))
+    }
+}
+
+impl GroupSource for Tables<'_> {
+    fn shards(&self) -> Vec<ShardId> {
+        self.0.keys().copied().collect()
+    }
+
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, RestoreError> {
+        Ok(self.group(shard)?.position)
+    }
+
+    fn visit_records(
+        &self,
+        shard: ShardId,
+        space: KeySpace,
+        (start, end): (&[u8], &[u8]),
+        visit: RecordVisitor<'_>,
+    ) -> Result<(), RestoreError> {
+        self.group(shard)?
+            .view
+            .scan(space, start, end, ScanDirection::Forward, visit)
+            .map_err(damaged)
+    }
+
+    fn bodies(
+        &self,
+        shard: ShardId,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
+        let view = self.group(shard)?.view;
+        let read = |key: &Vec<u8>| match view.get(KeySpace::Body, key) {
+            // An outage of the cold tier is no damage.
+            Err(KvError::Engine(cause)) if matches!(find_cold_part(view, key), Ok(Some(_))) => {
+                Err(RestoreError::Unavailable(cause))
+            }
+            value => Ok(value.ok().flatten()),
+        };
+        keys.iter().map(read).collect()
+    }
+
+    fn visit_entries(
+        &self,
+        _: ShardId,
+        _: ImportPosition,
+        _: EntryVisitor<'_>,
+    ) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
