@@ -9,7 +9,7 @@ use super::{
     account_report::{AccountReport, MailboxResult},
     account_state::{PastMailbox, PastMessage},
     error::RestoreError,
-    live_account::LiveAccount,
+    live_account::{LiveAccount, UNFINISHED},
     shares::PastShares,
 };
 
@@ -67,7 +67,10 @@ impl MailPlanner<'_> {
             }
         }
         if rules == Rules::Restore {
-            self.check_quota(&folders)?;
+            match self.check_quota(&folders) {
+                Err(RestoreError::Refused(why)) if self.restore.dry_run => report.losses.push(why),
+                checked => checked?,
+            }
         }
         self.note_account_shares(report).map(|()| folders)
     }
@@ -150,7 +153,14 @@ impl MailPlanner<'_> {
         if count == 0 || self.target.folders.is_empty() {
             return Ok(());
         }
-        let usage = self.target.mail(|mail| async move { mail.usage().await })?;
+        let mut usage = self.target.mail(|mail| async move { mail.usage().await })?;
+        // These are discarded first.
+        for (_, leftover) in
+            self.target.folders.iter().filter(|(name, _)| name.ends_with(UNFINISHED))
+        {
+            usage.storage_bytes = usage.storage_bytes.saturating_sub(leftover.size_bytes);
+            usage.messages = usage.messages.saturating_sub(leftover.messages);
+        }
         let fits = usage.limit.storage_bytes.is_none_or(|max| usage.storage_bytes + bytes <= max)
             && usage.limit.messages.is_none_or(|max| usage.messages + count <= max);
         let text = "the account would exceed its quota: raise it with `mailrook quota set` (for a \

@@ -98,7 +98,14 @@ impl MailWriter<'_, '_> {
             return Ok(());
         }
         for folder in folders {
-            self.write_folder(folder, old_uids || self.placement.is_staged)?;
+            match self.write_folder(folder, old_uids || self.placement.is_staged) {
+                // A merge goes on with the other folders, because nobody may repeat it.
+                Err(RestoreError::Refused(why) | RestoreError::Damaged(why)) if !old_uids => {
+                    self.report.mailboxes[folder.result].lost = folder.past.messages.len();
+                    self.report.losses.push(format!("mail for {}: {why}", folder.name));
+                }
+                written => written?,
+            }
         }
         if self.placement.is_staged {
             self.restore_annotations(None)?;
@@ -130,7 +137,9 @@ impl MailWriter<'_, '_> {
             highest_modseq: info.status.highest_modseq,
         });
         let is_own = *name == info.name && (is_gone || self.placement.is_staged);
-        let (special_use, opened) = (info.special_use.filter(|_| is_own), &opened);
+        // Opening would take the use from an unused folder, and delete that.
+        let is_free = self.target.folders.values().all(|of| of.special_use != info.special_use);
+        let (special_use, opened) = (info.special_use.filter(|_| is_own && is_free), &opened);
         let OpenedFolder { mut folder, keeps_uids } = match self.target.folders.get(name.as_str()) {
             Some(folder) if numbers.is_none() => {
                 OpenedFolder { folder: folder.clone(), keeps_uids: false }

@@ -39,7 +39,7 @@ impl LiveAccount<'_> {
     }
 
     /// Marks bodies, and removes the messages that have them.
-    pub(super) fn mark_removed(&self, bodies: &RemovedBodies) -> Result<(), RestoreError> {
+    pub fn mark_removed(&self, bodies: &RemovedBodies) -> Result<(), RestoreError> {
         let digests = Vec::from_iter(bodies.iter().map(ToString::to_string));
         for some in digests.chunks(MESSAGES_REMOVED_MAX) {
             self.call(MessageRequest::mark_removed(self.address.clone(), some.to_vec()))?;

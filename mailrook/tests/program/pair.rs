@@ -159,7 +159,7 @@ fn sides_that_were_both_recovered_wait_for_the_operator() {
 
 #[test]
 #[ignore = "needs --long"]
-fn old_primary_is_merged_after_the_mode_has_ended_and_holds_what_has_no_place() {
+fn old_primary_is_merged_after_the_mode_has_ended_with_its_new_account_and_beyond_the_quota() {
     let mut site = start_pair(3);
     site.machines.kill(&[1]);
     site.deliver("old side");
@@ -181,12 +181,14 @@ fn old_primary_is_merged_after_the_mode_has_ended_and_holds_what_has_no_place() 
     site.machines.nodes[0].serve();
     site.machines.nodes[0].until_status(LEFT);
     site.node().until_copies(&["n1", "n2", "n3"]);
-    assert!(!site.run("account list").contains(NEW_USER));
-    assert_eq!(Vec::from_iter(site.queued().iter().map(|job| &job["state"])), ["held"; 2]);
-    add_account(&site);
+    assert_eq!(site.queued(), Vec::<Value>::new());
+    Client::login(site.node().port("imap"), NEW_USER)
+        .err()
+        .expect("a new account gets no password");
+    let add = ["account", "password", "add", NEW_USER, "main", "--password-stdin"];
+    let outcome = site.node().run_typing(&add, PASSWORD);
+    assert_eq!(outcome.0, 0, "{outcome:?}");
     set_quota(&site, 100);
-    site.run("queue release --reason restore --yes");
-    wait_until(TIMEOUT, "an empty queue", || site.queued().is_empty()).unwrap();
     let password = format!("\"{PASSWORD}\"");
     assert!(messages(site.node().port("imap"), NEW_USER, &password).contains("MESSAGES 1"));
     site.check_mail();
@@ -248,7 +250,7 @@ fn add_account(site: &Site) {
 /// Returns the directory that is in the way of its file.
 fn block_progress(site: &Site, user: &str) -> PathBuf {
     let account = site.node().json(&["account", "show", user, "--json"]).unwrap();
-    let file = format!("{}-folders.new", account["account"]["id"].as_str().unwrap());
+    let file = format!("{}.new", account["account"]["id"].as_str().unwrap());
     let mut path = site.machines.data(&name(site.at));
     let owner = fs::metadata(path.join("store")).unwrap();
     for part in ["recovery", "merge", &file] {

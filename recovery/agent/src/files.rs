@@ -7,6 +7,7 @@
 //! recovery/fork/SHARD                   the group's state at this node's takeover, until the merge
 //! recovery/return                       this node's latest return after a takeover
 
+//! recovery/merge/                       progress of its merge
 //! store/LEVEL                           highest feature level that a standalone server has reached
 //! ```
 
@@ -217,6 +218,10 @@ impl RecoveryFiles {
             MemberList::open(self.cluster.join("nodes"), record.node)?.unmark_old_copy()?;
         }
         Ok(())
+    }
+
+    pub(crate) fn merge_folder(&self) -> PathBuf {
+        self.recovery.join("merge")
     }
 
     pub(crate) fn plan_path(&self) -> PathBuf {

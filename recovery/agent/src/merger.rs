@@ -1,6 +1,9 @@
 //! Interface to the merge of a returned node's mail and revocations into the running cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use mailrook_cluster::ImportPosition;
 use mailrook_kv::ReadView;
@@ -10,11 +13,12 @@ use mailrook_types::ShardId;
 pub trait HistoryMerger: Send + Sync + 'static {
     /// Adds to the cluster what the tables have gained since the fork. The call blocks, and is
     /// repeated after an error or a crash, even one that follows its success. It must return once the
-    /// server stops answering, because the open tables keep the data directory locked.
+    /// server stops answering, because the open tables keep the data directory locked. `progress` is
+    /// an existing private directory, which is deleted after the merge.
     ///
     /// # Errors
     /// Returns the cause, for `status`. Damage is no error: it belongs in the outcome.
-    fn merge(&self, tables: &ReturnedTables<'_>) -> Result<MergeOutcome, String>;
+    fn merge(&self, tables: &ReturnedTables<'_>, progress: &Path) -> Result<MergeOutcome, String>;
 }
 
 /// Groups of the history that this node has given up, without those whose tables do not open. That may

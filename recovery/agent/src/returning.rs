@@ -1,7 +1,7 @@
 //! The return of a node that was taken over from: it yields, restarts without replicas, and has its
 //! former tables merged. Only then does it take replicas again.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
 use mailrook_cluster::{FormerTables, ImportPosition, Node};
 use mailrook_cold::{ColdReader, ColdView, TierError, read_parts};
@@ -106,6 +106,7 @@ impl RecoveryAgent {
             tracing::warn!("this node's former history is merged, and it now catches up");
         }
 
+        drop(fs::remove_dir_all(self.files().merge_folder()));
         let node = self.access()?.node()?;
         blocking(move || node.release_former_tables().map_err(RecoveryError::failed)).await?;
         Fork::forget_node(client, record.node).await.map_err(RecoveryError::failed)?;
@@ -153,8 +154,10 @@ impl RecoveryAgent {
             );
             forks.insert(shard, fork);
         }
-        let (node, cold) = (access.node()?, client.cold().clone());
+        let (node, work_dir) = (access.node()?, self.files().merge_folder());
+        let cold = client.cold().clone();
         let left = blocking(move || {
+            fs::create_dir_all(&work_dir).map_err(RecoveryError::failed)?;
             // Without the directory's record, a missing one does not show that a shard is new.
             let is_new = |shard: &&ShardId| {
                 forks.contains_key(&ShardId::META) && !forks.contains_key(*shard)
@@ -162,7 +165,7 @@ impl RecoveryAgent {
             for shard in tables.keys().filter(is_new) {
                 node.forget_former_group(*shard).map_err(RecoveryError::failed)?;
             }
-            let mut outcome = run_merger(&*merger, &tables, forks, &cold)?;
+            let mut outcome = run_merger(&*merger, &tables, forks, &cold, &work_dir)?;
             let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
             outcome.damaged.extend(known.map(|(shard, _)| *shard));
             quarantine_damaged(&node, outcome)
@@ -184,6 +187,7 @@ fn run_merger(
     tables: &BTreeMap<ShardId, FormerTables>,
     forks: BTreeMap<ShardId, ForkRecord>,
     cold: &ColdReader,
+    work_dir: &Path,
 ) -> Result<MergeOutcome, RecoveryError> {
     let load = |(shard, fork): (ShardId, ForkRecord)| {
         let (store, mut batch) = (MemoryStore::new(), KvWriteBatch::default());
@@ -208,7 +212,7 @@ fn run_merger(
         let fork = fork.map(|fork| if fork.position.index > position.index { end } else { fork });
         groups.insert(*shard, ReturnedGroup { fork, end });
     }
-    merger.merge(&groups).map_err(RecoveryError::Failed)
+    merger.merge(&groups, work_dir).map_err(RecoveryError::Failed)
 }
 
 fn quarantine_damaged(node: &Node, outcome: MergeOutcome) -> Result<Vec<String>, RecoveryError> {

@@ -47,7 +47,7 @@ type Policies = HashMap<PolicyKey, PolicyRecord>;
 
 /// Accounts and grants of the running cluster.
 pub(crate) struct LiveAccess {
-    accounts: BTreeMap<AccountId, AccountRecord>,
+    pub(crate) accounts: BTreeMap<AccountId, AccountRecord>,
     policies: Vec<PolicyRecord>,
 }
 

@@ -32,6 +32,9 @@ use crate::{
     shares::{SharedAccount, live_name},
 };
 
+const UNKNOWN_SHARD: &str = "For some accounts, the moment to which they were set back is unknown. \
+     They may get mail back that was deleted since. Check their folder shares and forwarding.";
+
 /// Policies that a recreated account keeps. Each allows less than its absence would.
 const RESTRICTIONS: [PolicyKind; 2] = [PolicyKind::DISABLEMENT, PolicyKind::SENDING_HOLD];
 
@@ -59,57 +62,17 @@ impl<'a> AccountMerge<'a> {
         Ok(at_fork.is_none() && !self.restore.live.has_original(record))
     }
 
-    /// Merges an account into its counterpart, or recreates it if it `is_new`.
-    pub(crate) fn merge(
-        &mut self,
-        record: &AccountRecord,
-        is_new: bool,
-        report: &mut MergeReport,
-    ) -> Result<(), RestoreError> {
-        let restore = self.restore;
-        let (destination, is_taken) = match restore.live.locate(record, restore.server) {
-            Err(RestoreError::Refused(_)) => (None, true),
-            located => (located?, false),
-        };
-        let mut target =
-            LiveAccount::new(destination.clone().unwrap_or(record.address.clone()), restore.server);
-        target.monitor = restore.monitor;
-        if destination.is_some() {
-            target.list_folders()?;
-        }
-        restore.observer.progress(&format!("{}: reading its mail", record.address));
-        AccountState::salvage(self.history.end, (record.shard, record.id), None, |at_end| {
-            if destination.is_none() && is_new {
-                return self.recreate(record, is_taken, at_end, report);
-            } else if destination.is_none() {
-                let note =
-                    format!("{} has been removed, so its new mail is left out.", record.address);
-                report.notes.insert(note);
-                let why = "it has been removed, and its mail is under a legal hold".to_owned();
-                let is_held = at_end.retention()?.retention.has_legal_hold;
-                return if is_held { Err(RestoreError::Refused(why)) } else { Ok(()) };
-            }
-            let at_fork = self.compare_with_fork(record, &target, at_end, report)?;
-            self.add_mail(
-                (record, at_end),
-                at_fork.as_ref(),
-                &mut target,
-                Placement::default(),
-                report,
-            )
-        })
-    }
-
     /// Repeats the revocations of shares and forwarding, and returns the state at the fork if it is known.
-    fn compare_with_fork(
+    pub(crate) fn revoke_sharing(
         &self,
         record: &AccountRecord,
-        live: &LiveAccount<'_>,
-        at_end: &AccountState<'_>,
         report: &mut MergeReport,
     ) -> Result<Option<AccountAtFork>, RestoreError> {
         let directory = self.past.at_fork.unwrap_or(self.past.at_end);
         let Some(before) = same_account(directory, record)? else { return Ok(None) };
+        let owner = self.access.accounts.get(&record.id).filter(|of| of.created == record.created);
+        let (name, item) =
+            (format!("{}-shares", record.id), format!("Shares of {}", record.address));
         // Each shard has its own fork, and the account may have been moving.
         for shard in [before.shard, record.shard] {
             let fork = self.history.forks.get(&shard);
@@ -119,31 +82,81 @@ impl<'a> AccountMerge<'a> {
             let read =
                 AccountState::salvage_on_shard(fork.state, (shard, record.id), None, |at_fork| {
                     let Some(known) = AccountAtFork::read(&at_fork)? else { return Ok(None) };
-                    // In a damaged account, everything would look revoked.
-                    if self.restore.live.has_original(record) && at_end.replay.problems.is_empty() {
-                        let account = SharedAccount { live, at_fork: &at_fork, at_end };
-                        let revoked = (account.narrow_shares(
-                            &past_grants(directory, record.id)?,
-                            self.access,
-                            report,
-                        ))
-                        .and_then(|()| account.narrow_forwarding(report));
-                        report.unless_lost(&format!("Shares of {}", live.address), revoked)?;
+                    if let Some(owner) = owner {
+                        report.step((&name, &item), None, |report| {
+                            self.narrow((record, owner), &at_fork, report)
+                        })?;
                     }
                     Ok(Some(known))
                 });
-            match read {
-                Ok(None) | Err(RestoreError::Damaged(_)) => {}
-                known => return known,
+            if let known @ Some(_) = report.unless_lost(&item, read)?.flatten() {
+                return Ok(known);
             }
         }
-        // An account gets its records with its first use.
-        if !self.history.forks.contains_key(&before.shard) {
-            report
-                .not_copied
-                .insert(format!("any change to the shares or forwarding of {}", live.address));
+        if owner.is_some() && !self.history.forks.contains_key(&before.shard) {
+            report.notes.insert(UNKNOWN_SHARD.to_owned());
         }
         Ok(None)
+    }
+
+    fn narrow(
+        &self,
+        (record, owner): (&AccountRecord, &AccountRecord),
+        at_fork: &AccountState<'_>,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        let groups = past_grants(self.past.at_fork.unwrap_or(self.past.at_end), record.id)?;
+        let mut live = LiveAccount::new(owner.address.clone(), self.restore.server);
+        live.list_folders()?;
+        AccountState::salvage(self.history.end, (record.shard, record.id), None, |at_end| {
+            // In a damaged account, everything would look revoked.
+            if let Some(problem) = at_end.replay.problems.first() {
+                return Err(RestoreError::Damaged(problem.clone()));
+            }
+            let account = SharedAccount { live: &live, at_fork, at_end };
+            account.narrow_shares(&groups, self.access, report)?;
+            account.narrow_forwarding(report)
+        })
+    }
+
+    /// Merges an account into its counterpart, or else recreates it.
+    pub(crate) fn merge(
+        &mut self,
+        record: &AccountRecord,
+        is_new: bool,
+        at_fork: Option<&AccountAtFork>,
+        report: &mut MergeReport,
+    ) -> Result<(), RestoreError> {
+        let restore = self.restore;
+        let (destination, is_taken) = match restore.live.locate(record, restore.server) {
+            Err(RestoreError::Refused(_)) => (None, true),
+            located => (located?, false),
+        };
+        restore.observer.progress(&format!("{}: reading its mail", record.address));
+        AccountState::salvage(self.history.end, (record.shard, record.id), None, |at_end| {
+            if let Some(address) = destination {
+                let mut target = LiveAccount::new(address, restore.server);
+                target.monitor = restore.monitor;
+                target.list_folders()?;
+                return self.add_mail(
+                    (record, at_end),
+                    at_fork,
+                    &mut target,
+                    Placement::default(),
+                    report,
+                );
+            } else if is_new {
+                return self.recreate((record, at_end), None, is_taken, report);
+            }
+            // Whoever removed the account did not know of its new mail, or of its legal hold.
+            let at_fork = at_fork.filter(|_| !self.holds.covers(record.id));
+            let first_new = at_fork.map_or(MessageId(0), |of| of.next_id);
+            let mut messages = at_end.contents()?.into_iter().flat_map(|of| of.messages);
+            match messages.any(|of| of.entry.message >= first_new) || self.holds.covers(record.id) {
+                true => self.recreate((record, at_end), at_fork, true, report),
+                false => Ok(()),
+            }
+        })
     }
 
     /// Repeats the removals, and adds the new messages and the kept mail.
@@ -161,6 +174,12 @@ impl<'a> AccountMerge<'a> {
         let result = &mut AccountReport::new(address, restore.dry_run);
         result.losses.extend(state.replay.problems.iter().cloned());
         let (mut had, mut live) = (state.contents()?, LiveMail::default());
+        // A recovery that finds no copy of a moved account installs an empty one, with other IDs.
+        let is_known =
+            |of: &PastMailbox| target.folders.values().any(|live| live.id == of.info.status.id);
+        let is_original = restore.live.has_original(record);
+        let shares_ids = is_original && had.iter().any(is_known);
+        let at_fork = at_fork.filter(|_| shares_ids || !is_original);
         // The shard alone may have lost a legal hold that the directory still has.
         let is_newly_held = self.holds.covers(record.id)
             || state.retention()?.retention.has_legal_hold
@@ -172,15 +191,23 @@ impl<'a> AccountMerge<'a> {
             let verb = if restore.dry_run { "Would repeat" } else { "Repeated" };
             let note =
                 format!("{verb} `message remove` for {}.", counted(count, "message", "messages"));
-            report.notes.extend((count > 0).then(|| format!("{}: {note}", result.address)));
+            let repeated =
+                if restore.dry_run { Ok(()) } else { target.mark_removed(&(&removed - &marked)) };
+            if report.unless_lost(&format!("Removals from {}", result.address), repeated)?.is_some()
+                && count > 0
+            {
+                report.notes.insert(format!("{}: {note}", result.address));
+            }
             removed.extend(marked);
-            if is_newly_held || at_fork.map(|of| of.next_id) != state.next_id()? {
+            if is_newly_held
+                || at_fork.is_none()
+                || at_fork.map(|of| of.next_id) != state.next_id()?
+            {
                 live = target.list_mail(None, true)?;
             }
         }
         live.removed = removed;
-        let (recorded, shares_ids) =
-            (at_fork.map(|of| of.next_id), restore.live.has_original(record));
+        let recorded = at_fork.map(|of| of.next_id);
         let kept = state.kept()?;
         let all = Vec::from_iter(
             had.iter().chain(&kept).flat_map(|of| &of.messages).map(PastMessage::copy),
@@ -190,7 +217,7 @@ impl<'a> AccountMerge<'a> {
         } else {
             recorded.unwrap_or(MessageId(0))
         };
-        if at_fork.is_some_and(|at_fork| at_fork.has_other_changes(&had)) {
+        if !placement.is_staged && at_fork.is_some_and(|at_fork| at_fork.has_other_changes(&had)) {
             report.not_copied.insert(format!(
                 "flags, moves, deletions or renamed folders of {}",
                 result.address
@@ -222,30 +249,27 @@ impl<'a> AccountMerge<'a> {
             };
             named.push((name, past));
         }
+        let notes = result.notes.clone();
         let planner = MailPlanner { restore, shares, target, placement };
         let mut folders =
             planner.plan(named, &live, Rules::Merge { first_new, shares_ids }, result)?;
         drop_merged(&mut folders, record, target, result)?;
         let mut writer =
             MailWriter { restore, record, state, shares, target, placement, report: result };
-        let written = writer.write(&folders, false).and_then(|()| {
-            report.notes.extend(writer.report.notes.drain(..).filter(|_| !placement.is_staged));
-            writer.restore_kept(kept, &live)
-        });
-        // These only say what has been merged.
-        result.notes.clear();
-        if written.is_ok() {
-            report.add(result);
-        }
-        written
+        writer.write(&folders, false)?;
+        writer.restore_kept(kept, &live)?;
+        // The others only say what has been merged.
+        result.notes = notes;
+        report.add(result);
+        Ok(())
     }
 
-    /// Creates an account without any access, under another address if its own `is_taken`.
+    /// Creates an account without any access, under a spare address if its own `is_taken` or was given up.
     fn recreate(
         &mut self,
-        record: &AccountRecord,
+        (record, at_end): (&AccountRecord, &AccountState<'_>),
+        at_fork: Option<&AccountAtFork>,
         is_taken: bool,
-        at_end: &AccountState<'_>,
         report: &mut MergeReport,
     ) -> Result<(), RestoreError> {
         let (restore, own) = (self.restore, &record.address);
@@ -255,7 +279,7 @@ impl<'a> AccountMerge<'a> {
             spare => spare.map_err(|error| RestoreError::Refused(error.to_string()))?,
         };
         let is_bound = has_sso_binding(restore, record)?;
-        let (enabled, credentials) = (record.enabled && !is_bound, Vec::new());
+        let (enabled, credentials) = (record.enabled && !is_bound && !is_taken, Vec::new());
         let bare =
             &AccountRecord { address: address.clone(), enabled, credentials, ..record.clone() };
         if !restore.live.has_domain(&own.domain) && self.added_domains.insert(own.domain.clone()) {
@@ -269,11 +293,14 @@ impl<'a> AccountMerge<'a> {
         if !restore.dry_run {
             target = LiveAccount::stage(restore.directory, restore.live, bare, restore.server)?;
             target.monitor = restore.monitor;
-            target.discard_unknown(&at_end.contents()?)?;
         }
         let placement = Placement { is_staged: true, ..Placement::default() };
-        self.add_mail((bare, at_end), None, &mut target, placement, report)?;
-        if !restore.dry_run {
+        let mut fill = || {
+            target.discard_unknown(&at_end.contents()?)?;
+            self.add_mail((bare, at_end), at_fork, &mut target, placement, report)?;
+            if restore.dry_run {
+                return Ok(());
+            }
             let (user, name) = (&target.address, address.to_string());
             let subject =
                 (PolicySubject::Account(record.id), RestoredSubject::Account(user.clone()));
@@ -285,13 +312,15 @@ impl<'a> AccountMerge<'a> {
                 &name,
                 &RESTRICTIONS,
             )?;
-            target.publish(bare, restore.observer)?;
-        }
+            target.publish(bare, restore.observer)
+        };
+        // A staged account would defer the address's mail for good.
+        fill().inspect_err(|_| drop((!restore.dry_run).then(|| target.remove())))?;
         report.revoked.extend(is_bound.then(|| format!("logins of {address}, {REBIND_ADVICE}")));
         report.recreated.insert(address.to_string());
         if is_taken {
             report.notes.insert(format!(
-                "{own} has another owner, so its mail is in {address}. If that is the same person: \
+                "{own} was removed or has another owner, so its new mail is in {address}. To hand it over: \
                  `mailrook export {address} --to maildir:DIR && mailrook import {own} --from maildir:DIR`."
             ));
         } else if !record.credentials.is_empty() && record.ldap_id().is_none() {
@@ -349,10 +378,7 @@ fn private_name(
         past.acl.clear();
     }
     if private != *name {
-        let note = format!(
-            "{}: While {name} has new readers, its mail goes to {private}.",
-            report.address
-        );
+        let note = format!("While {name} has new readers, its mail goes to {private}.");
         report.notes.push(note);
     }
     Ok(private)

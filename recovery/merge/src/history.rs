@@ -101,8 +101,11 @@ impl Merge<'_> {
     ) -> Result<(), RestoreError> {
         let (server, dry_run) = (self.server, report.dry_run);
         let fork = history.forks.get(&ShardId::META);
-        // These wait neither for the lease nor for any account.
-        report.step("Revocations", None, |report| self.revoke(history, past, report))?;
+        // These wait neither for the lease nor for any mail.
+        let earlier = report.problems.clone();
+        report.step(("revocations", "Revocations"), None, |report| {
+            self.revoke(history, past, report)
+        })?;
         let holds = &match fork {
             Some(fork) if fork.is_end => NewLegalHolds::default(),
             _ => NewLegalHolds::read(past.at_end, fork.map(|fork| fork.time))?,
@@ -114,22 +117,23 @@ impl Merge<'_> {
         let acquire = || RestoreLease::acquire(server, &|text| self.observer.warn(text));
         let lease = (!dry_run).then(acquire).transpose()?;
         if lease.as_ref().is_some_and(|lease| lease.has_waited) {
-            // The other run may have caused the refusals.
-            report.problems.clear();
             if !(self.is_pending)()? {
+                report.problems.clear();
                 report
                     .notes
                     .insert("Another run of this command has restored the mail.".to_owned());
                 return Ok(());
+            } else if report.problems != earlier && report.progress.is_none() {
+                // The other run may have caused the refusals.
+                report.problems = earlier;
+                let revoked = self.revoke(history, past, report);
+                report.unless_lost("Revocations", revoked)?;
             }
-            self.revoke(history, past, report)?;
         }
         if let Some(gap) = &past.at_end.gap {
             report.problems.insert(format!("Some changes to accounts are lost: {}", gap.cause));
         }
-        if !dry_run {
-            self.wait_for_skip()?;
-        }
+
         let restore = &AccountRestore {
             source: None,
             directory: past.at_end,
@@ -146,20 +150,35 @@ impl Merge<'_> {
         let access = &LiveAccess::load(server)?;
         let mut accounts =
             AccountMerge { restore, history, past, holds, access, added_domains: HashSet::new() };
-        let mut lacks_account = false;
+        let mut changed = Vec::new();
         for record in
             past.at_end.accounts()?.into_iter().filter(|of| !is_staging_address(&of.address))
         {
             let is_new = accounts.is_new(&record)?;
-            if is_new || holds.covers(record.id) || (history.has_changed)(&record) {
-                let record = &names.record(record);
-                let merge = |report: &mut MergeReport| accounts.merge(record, is_new, report);
+            // A recovery may have left the site with an older copy, on the source of a move.
+            let is_elsewhere =
+                access.accounts.get(&record.id).is_some_and(|live| live.shard != record.shard);
+            if is_new || is_elsewhere || holds.covers(record.id) || (history.has_changed)(&record) {
+                let record = names.record(record);
                 // One account that is unavailable must not hold back the others.
-                let error =
-                    report.step(&record.address.to_string(), Some(record.shard), merge).err();
-                lacks_account |= is_new && error.is_some();
-                failure = failure.or(error);
+                match accounts.revoke_sharing(&record, report) {
+                    Ok(at_fork) => changed.push((record, is_new, at_fork)),
+                    Err(error) => failure = failure.or(Some(error)),
+                }
             }
+        }
+        if !dry_run {
+            self.wait_for_skip()?;
+        }
+        let mut lacks_account = false;
+        for (record, is_new, at_fork) in changed {
+            let merge = |report: &mut MergeReport| {
+                accounts.merge(&record, is_new, at_fork.as_ref(), report)
+            };
+            let name = (record.id.to_string(), record.address.to_string());
+            let error = report.step((&name.0, &name.1), Some(record.shard), merge).err();
+            lacks_account |= is_new && error.is_some();
+            failure = failure.or(error);
         }
         // Legal holds and queued mail may be for the accounts that were recreated.
         if !lacks_account {

@@ -32,28 +32,41 @@ pub(crate) fn repeat_deletions(
     let forks =
         history.forks.iter().filter(|(shard, fork)| **shard != ShardId::META && !fork.is_end);
     let results = forks.map(|(shard, fork)| {
-        report.step(&format!("Deletions from the queue of shard {shard}"), None, |report| {
-            let old = queued_jobs(fork.state, *shard)?;
-            if old.is_empty() {
-                return Ok(());
-            }
-            let end = last_position(history.end, *shard)?;
-            let is_local = |job: &DeliveryJobInfo| live.has_domain(&job.destination);
-            let (left, end) = (queued_jobs(history.end, *shard)?, Timestamp(end.position.time_ms));
-            for (job, recipients) in ended_jobs(&old, &left, end, &is_local) {
-                let (message, received) = (job.id.message.0, job.received.0);
-                let call =
-                    restore_calls::dequeue(site_subject(), shard.0, message, received, recipients);
-                report.dequeued += usize::from(report.dry_run || server.send(call)?);
-            }
-            Ok(())
-        })
+        report.step(
+            (
+                &format!("dequeue-{}", shard.0),
+                &format!("Deletions from the queue of shard {shard}"),
+            ),
+            None,
+            |report| {
+                let old = queued_jobs(fork.state, *shard)?;
+                if old.is_empty() {
+                    return Ok(());
+                }
+                let end = last_position(history.end, *shard)?;
+                let is_local = |job: &DeliveryJobInfo| live.has_domain(&job.destination);
+                let (left, end) =
+                    (queued_jobs(history.end, *shard)?, Timestamp(end.position.time_ms));
+                for (job, recipients) in ended_jobs(&old, &left, end, &is_local) {
+                    let (message, received) = (job.id.message.0, job.received.0);
+                    let call = restore_calls::dequeue(
+                        site_subject(),
+                        shard.0,
+                        message,
+                        received,
+                        recipients,
+                    );
+                    report.dequeued += usize::from(report.dry_run || server.send(call)?);
+                }
+                Ok(())
+            },
+        )
     });
     Vec::from_iter(results).into_iter().collect()
 }
 
-/// Lists the recipients of `old` that are not `left` at the time `end`. A local recipient stays if its
-/// mail was due, because the source may lack the delivery.
+/// Lists the recipients of `old` that are not `left` at the time `end`. A local recipient stays unless
+/// its mail is scheduled, because the source may lack the delivery.
 pub(crate) fn ended_jobs<'a>(
     old: &'a [DeliveryJobInfo],
     left: &[DeliveryJobInfo],
@@ -64,7 +77,8 @@ pub(crate) fn ended_jobs<'a>(
         Vec::from_iter(job.recipients.iter().map(|to| (job.id.message, to.address.clone())))
     };
     let left: HashSet<_> = left.iter().flat_map(keys).collect();
-    let old = old.iter().filter(|job| job.received <= end && (job.due > end || !is_local(job)));
+    let is_scheduled = |job: &DeliveryJobInfo| job.due > end && job.attempts == 0;
+    let old = old.iter().filter(|job| job.received <= end && (is_scheduled(job) || !is_local(job)));
     let ended = old.map(|job| {
         (
             job,
@@ -88,11 +102,15 @@ pub(crate) fn merge(
         if !fork.is_some_and(|fork| fork.is_end) {
             restore.observer.progress(&format!("shard {shard}: reading the queue"));
             let old = || fork.map_or(Ok(Vec::new()), |fork| queued_jobs(fork.state, shard));
-            report.step(&format!("Queued mail of shard {shard}"), Some(shard), |report| {
-                PastQueue::with(history.end, shard, |queue| {
-                    merge_shard(restore, &counterparts, (shard, queue), &old, report)
-                })
-            })?;
+            report.step(
+                (&format!("queue-{}", shard.0), &format!("Queued mail of shard {shard}")),
+                Some(shard),
+                |report| {
+                    PastQueue::with(history.end, shard, |queue| {
+                        merge_shard(restore, &counterparts, (shard, queue), &old, report)
+                    })
+                },
+            )?;
         }
     }
     Ok(())

@@ -1,18 +1,26 @@
 //! Result of a merge.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::PathBuf,
+};
 
 use mailrook_admin_api::{AdminRequest, counted};
+use mailrook_cluster::replace_file;
 use mailrook_recovery::REVOKED;
 use mailrook_types::ShardId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use mailrook_restore::{
-    account_report::AccountReport, admin_connection::AdminConnection, error::RestoreError,
+    account_report::AccountReport,
+    admin_connection::AdminConnection,
+    error::{RestoreError, failed},
 };
 
 /// Outcome of a merge, or of its dry run.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct MergeReport {
     /// True if nothing was changed.
     pub dry_run: bool,
@@ -45,6 +53,9 @@ pub struct MergeReport {
     /// Steps that another attempt need not repeat.
     #[serde(skip)]
     pub done: BTreeSet<String>,
+    /// Directory with the result of each such step, if nobody watches the merge.
+    #[serde(skip)]
+    pub progress: Option<PathBuf>,
 }
 
 impl MergeReport {
@@ -123,30 +134,53 @@ impl MergeReport {
         self.notes.extend(notes.map(about));
         self.problems.extend(account.losses.iter().map(about));
         if account.restored() > 0 {
-            *self.messages.entry(account.address.to_string()).or_default() += account.restored();
+            self.messages.insert(account.address.to_string(), account.restored());
         }
     }
 
-    /// Runs the step for `item` unless it is done. A failure is a problem of `shard`, unless another
-    /// attempt may succeed.
+    /// Runs the step `name` unless it is done. A failure is a problem of `item` on `shard`, unless
+    /// another attempt may succeed.
     pub(crate) fn step(
         &mut self,
-        item: &str,
+        (name, item): (&str, &str),
         shard: Option<ShardId>,
         work: impl FnOnce(&mut MergeReport) -> Result<(), RestoreError>,
     ) -> Result<(), RestoreError> {
-        if !self.done.contains(item) {
-            let (known, result) = (self.problems.len(), work(self));
-            self.unless_lost(item, result).map_err(|error| match error {
-                RestoreError::Unavailable(why) => {
-                    RestoreError::Unavailable(format!("{item}: {why}"))
-                }
-                other => other,
-            })?;
-            self.incomplete.extend(shard.filter(|_| self.problems.len() > known));
-            self.done.insert(item.to_owned());
+        if self.done.contains(name) {
+            return Ok(());
         }
-        Ok(())
+        let path = self.progress.as_ref().map(|folder| folder.join(name));
+        let stored =
+            path.as_ref().and_then(|path| serde_json::from_slice(&fs::read(path).ok()?).ok());
+        let (part, result) = stored.map(|part| (part, Ok(()))).unwrap_or_else(|| {
+            let mut part = MergeReport { dry_run: self.dry_run, ..MergeReport::default() };
+            let result = work(&mut part);
+            let result = part.unless_lost(item, result).and_then(|_| {
+                let Some(path) = &path else { return Ok(()) };
+                let written = replace_file(path, &serde_json::to_vec(&part).map_err(failed)?);
+                written.map_err(|error| failed(format!("cannot write {}: {error}", path.display())))
+            });
+            (part, result)
+        });
+        self.incomplete.extend(shard.filter(|_| !part.is_complete()));
+        self.done.extend(result.is_ok().then(|| name.to_owned()));
+        self.absorb(part);
+        result.map_err(|error| match error {
+            RestoreError::Unavailable(why) => RestoreError::Unavailable(format!("{item}: {why}")),
+            other => other,
+        })
+    }
+
+    fn absorb(&mut self, part: MergeReport) {
+        self.messages.extend(part.messages);
+        self.queued += part.queued;
+        self.dequeued += part.dequeued;
+        self.revoked.extend(part.revoked);
+        self.recreated.extend(part.recreated);
+        self.needs_password.extend(part.needs_password);
+        self.not_copied.extend(part.not_copied);
+        self.notes.extend(part.notes);
+        self.problems.extend(part.problems);
     }
 
     /// Sends the request that revokes `what`, unless this is a dry run. Returns false if the server

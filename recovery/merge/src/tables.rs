@@ -1,10 +1,10 @@
 //! The history in the tables of a former primary, which that node's own server merges.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use mailrook_admin_api::{AdminClient, AdminRequest};
 use mailrook_admin_host::RestoreMonitor;
-use mailrook_backup::BackupCatalog;
+use mailrook_backup::{BackupCatalog, timeline_of};
 use mailrook_cluster::ImportPosition;
 use mailrook_config::Config;
 use mailrook_kv::{KeySpace, KvError, ScanDirection};
@@ -59,10 +59,14 @@ impl TableMerger {
         for history in histories.iter().filter(|history| !held.contains(&history.end_ms)) {
             let mut is_merged = true;
             for shard in history.forks.keys() {
-                let mut ends = catalog.timeline_ends(shard.0, &snapshots)?.into_iter();
-                let own = tables.0.get(shard).map(|of| (of.position.term, of.position.index));
-                let end = ends.rfind(|end| end.time_ms <= history.end_ms);
-                is_merged &= end.map(|end| (end.term, end.index)) <= own;
+                let ends = catalog.timeline_ends(shard.0, &snapshots)?;
+                let Some(own) = tables.0.get(shard).map(|of| of.position) else { return Ok(()) };
+                // The history of an earlier takeover is on another timeline.
+                let end = ends.iter().rfind(|end| end.time_ms <= history.end_ms);
+                is_merged &= end.is_none_or(|end| {
+                    end.timeline() == timeline_of(own.term)
+                        && (end.term, end.index) <= (own.term, own.index)
+                });
             }
             if is_merged {
                 backup::forget(server, &target, history.end_ms)?;
@@ -73,7 +77,7 @@ impl TableMerger {
 }
 
 impl HistoryMerger for TableMerger {
-    fn merge(&self, groups: &ReturnedTables<'_>) -> Result<MergeOutcome, String> {
+    fn merge(&self, groups: &ReturnedTables<'_>, progress: &Path) -> Result<MergeOutcome, String> {
         let server = &AdminConnection::new(AdminClient::new(&self.config.admin.socket));
         let end = &Tables(groups.iter().map(|(shard, of)| (*shard, of.end)).collect());
         let state =
@@ -94,6 +98,7 @@ impl HistoryMerger for TableMerger {
         let merge =
             Merge { server, observer: &RestoreMonitor::new("", None), is_pending: &|| Ok(true) };
         let report = &mut *self.report.lock();
+        report.progress = Some(progress.to_owned());
         match merge.run(&history, report) {
             // Without the directory, no mail can be matched to an account.
             Err(RestoreError::Damaged(why)) => {

@@ -197,20 +197,20 @@ fn access_that_the_new_primary_has_granted_meanwhile_stays() {
 
 #[test]
 fn finished_step_is_not_repeated_and_its_damage_saves_the_tables() {
-    let mut report = MergeReport::default();
-    let mut run = |error: RestoreError| {
-        report.step("ann", Some(ONE), |_| Err(error)).map_err(|it| it.to_string())
+    let folder = tempfile::tempdir().unwrap();
+    let run = |error: RestoreError| {
+        let mut report =
+            MergeReport { progress: Some(folder.path().to_owned()), ..MergeReport::default() };
+        let result = report.step(("a1", "ann"), Some(ONE), |_| Err(error));
+        result.map(|()| (report.lines(), report.incomplete)).map_err(|error| error.to_string())
     };
+    let expected = Ok((vec!["ann: a bad block".to_owned()], [ONE].into()));
     assert_eq!(
         run(RestoreError::Unavailable("no leader".to_owned())),
         Err("ann: no leader".to_owned())
     );
-    assert_eq!(run(RestoreError::Damaged("a bad block".to_owned())), Ok(()));
-    assert_eq!(run(RestoreError::Unavailable("no leader".to_owned())), Ok(()));
-    assert_eq!(
-        (report.lines(), report.incomplete),
-        (vec!["ann: a bad block".to_owned()], [ONE].into())
-    );
+    assert_eq!(run(RestoreError::Damaged("a bad block".to_owned())), expected);
+    assert_eq!(run(RestoreError::Unavailable("no leader".to_owned())), expected);
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn merge_ends_without_its_server_and_saves_all_tables_without_the_directory() {
     let merge = |shard: ShardId| {
         let view = cluster.groups[&shard].store.snapshot();
         let group = ReturnedGroup { fork: Some(state(&view)), end: state(&view) };
-        TableMerger::new(config.clone()).merge(&[(shard, group)].into())
+        TableMerger::new(config.clone()).merge(&[(shard, group)].into(), "/dev/null".as_ref())
     };
     assert!(merge(ShardId::META).is_err());
     assert_eq!(Vec::from_iter(merge(ONE).unwrap().damaged), [ONE]);

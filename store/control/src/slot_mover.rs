@@ -171,6 +171,15 @@ impl SlotMover {
 
     async fn execute_move(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
         // Even a finished move reruns all steps, because a recovered shard may have lost them.
+        match self.hand_over(moved).await {
+            Err(SlotMoveInterruption::TakenOver(_)) if moved.finished => {}
+            handed_over => handed_over?,
+        }
+        self.shard_step(moved.from, moved, SlotMoveStep::Drop).await?;
+        Ok(self.meta_step(meta_command::forget_slot_move(moved.id)).await?)
+    }
+
+    async fn hand_over(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
         self.shard_step(moved.to, moved, SlotMoveStep::Begin).await?;
         let fenced = Instant::now();
         self.shard_step(moved.from, moved, SlotMoveStep::Fence).await?;
@@ -186,9 +195,7 @@ impl SlotMover {
             fenced_ms = fenced.elapsed().as_millis(),
             "moved slots to another shard"
         );
-        self.shard_step(moved.from, moved, SlotMoveStep::Drop).await?;
-        let forget = meta_command::forget_slot_move(moved.id);
-        Ok(self.meta_step(forget).await?)
+        Ok(())
     }
 
     /// Copies all table entries in the move's fenced slots to the target shard.

@@ -39,7 +39,8 @@ fn an_invalid_body_is_explained() {
     assert!(refusal("status", "[]").contains("expected a map"));
 }
 
-/// The file has each request of commit f856f89, with only its required fields and with all of them.
+/// The file has each request of commit f856f89 that the changelog does not list as removed, with only its
+/// required fields and with all of them.
 #[test]
 fn released_requests_parse_on_both_routes() {
     for line in include_str!("released_requests.jsonl").lines() {

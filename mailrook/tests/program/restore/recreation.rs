@@ -97,11 +97,24 @@ fn relay(listener: UnixListener, server: &Path, seen: &mut HashSet<Vec<u8>>) {
         let reply = read_http(&upstream);
         let text = String::from_utf8_lossy(&request);
         let always_passes = text.contains("list\"") || text.contains(r#""step":"lease""#);
-        if !always_passes && seen.insert(request) {
+        if !always_passes && seen.insert(step_key(request)) {
             return;
         }
         client.write_all(&reply).unwrap();
     }
+}
+
+/// Identifies a request. One for mail has the IDs of an unfinished folder, which differ in each run, so
+/// only its kind and its words count.
+fn step_key(request: Vec<u8>) -> Vec<u8> {
+    let address_end = request.windows(5).position(|part| part == b".test").map(|at| at + 5);
+    let Some(end) = address_end.filter(|_| request.starts_with(b"POST /v1/mail")) else {
+        return request;
+    };
+    let words =
+        request[end..].split(|byte| !byte.is_ascii_alphabetic()).filter(|word| word.len() > 4);
+    let kind = request[end.saturating_sub(20)..=end].iter().filter(|byte| !byte.is_ascii_digit());
+    kind.chain(words.flatten()).copied().collect()
 }
 
 /// Relays requests, but garbles the name of one step of the restore, so that the server refuses it.
