@@ -32,13 +32,14 @@ IMPORTS: Table = {
     "backup": "base store accounts filter/sieve smtp/mailauth migrate/formats admin/api admin/cli"
     " admin/host migrate/mailbox recovery/plan recovery/state",
     "recovery": "base store accounts admin/api admin/cli admin/host backup",
-    "mailrook": "base store accounts filter smtp imap web murder-proxy migrate admin backup recovery",
+    "mailrook": "base store accounts filter smtp imap web murder-proxy migrate admin backup"
+    " recovery",
     "tests": "base store accounts filter smtp imap migrate/formats admin/cli mailrook",
 }
 
 # Further imports for dev-dependencies only. They rebuild tests, but not the program.
 TEST_IMPORTS: Table = {
-    "store": "recovery/agent accounts/auth accounts/sasl imap/server",
+    "store": "accounts/auth accounts/sasl imap/server",
     "filter": "smtp/sender smtp/server",
     "imap": "tests",
     "murder-proxy": "filter/sieve-store",
