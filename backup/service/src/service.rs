@@ -287,7 +287,9 @@ impl BackupService {
     async fn archive_logs(&self, job: &BackupJob) {
         let _archiving = self.archiving.lock().await;
         let mut archive = self.archive.lock().clone().unwrap_or_default();
-        let before = archive.problem.take();
+                let before = archive.problem.take();
+        let unchecked_since = self.site.lock().state.unchecked_since;
+
         archive.advance(&self.workers, &self.replicas, job, self.started).await;
         match (&archive.problem, &before) {
             (Some(cause), before) if before.as_ref() != Some(cause) => {
@@ -295,6 +297,10 @@ impl BackupService {
             }
             (None, Some(_)) => info!("Raft log archiving resumed"),
             _ => {}
+        }
+                if let (Some(since), None) = (unchecked_since, &archive.problem) {
+            // After a failure, the next round ends the check.
+            let _ = self.end_revert_check(since).await;
         }
         // A reload may have changed the repository in the meantime.
         if self.config.read().to.as_ref() == Some(&job.to) {

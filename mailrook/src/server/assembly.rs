@@ -102,7 +102,9 @@ pub(super) async fn running_server(
         unreached_shard: Arc::default(),
         close,
     });
-    running.backups.begin_site_check().await;
+        running.backups.begin_site_check().await;
+    running.backups.begin_revert_check().await;
+
     if let Some(cluster) = &store.cluster {
         let peer_services = peer_requests::services(&running, &local);
         cluster.control_service.set_peer_services(peer_services);

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Permissions, RepositoryCheck, SiteState,
+        site_state::CHECK_TIMEOUT,
     staged_accounts::{is_staged, users},
 };
 
@@ -20,11 +21,8 @@ const CHECK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 const CHECK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Time after which a new cluster serves although it cannot read its repository. It is enough for
-/// an object store to restart; a wrong setting must not stop the mail of a site that is really new.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
-
 const RECOVERING: &str = "this server is being recovered";
+const STARTING: &str = "this server has just started, and is checking its backup";
 const CHECKING: &str = "this new server is looking for an earlier site in its backup repository";
 
 /// Returns the reason to defer all mail and logins, if there is one.
@@ -51,11 +49,11 @@ pub async fn recipient_deferral(
     {
         return Ok(Some("this account is being restored"));
     }
-    if let (Some(address), None) = (address, reason_for_site(&state))
-        && !Permissions::with_state(directory, &state).await?.reject
+        if let (Some(address), None) = (address, reason_for_site(&state))
+        && let Some(reason) = reason_for_unknown(directory, &state).await?
         && Box::pin(is_for_catch_all(directory, address)).await?
     {
-        return Ok(Some(RECOVERING));
+        return Ok(Some(reason));
     }
     Ok(reason_for_site(&state))
 }
@@ -67,7 +65,15 @@ pub async fn recipient_deferral(
 pub async fn unknown_recipient_deferral(
     directory: &dyn AccountDirectory,
 ) -> Result<Option<&'static str>, StoreError> {
-    Ok((!Permissions::read(directory).await?.reject).then_some(RECOVERING))
+        reason_for_unknown(directory, &SiteState::read(directory).await?).await
+}
+
+async fn reason_for_unknown(
+    directory: &dyn AccountDirectory,
+    state: &SiteState,
+) -> Result<Option<&'static str>, StoreError> {
+    let reason = if state.is_unchecked() { STARTING } else { RECOVERING };
+    Ok((!Permissions::with_state(directory, state).await?.reject).then_some(reason))
 }
 
 /// True if the mail for `address` goes to its domain's catch-all, who may be another person.
@@ -165,6 +171,17 @@ mod tests {
             Fork::Backup(history).record(&store).await.unwrap();
             let reason = unknown_recipient_deferral(&store).await.unwrap();
             assert_eq!(reason.is_some(), shard == ShardId::META);
+        }
+    }
+
+        #[tokio::test]
+    async fn start_defers_unknown_recipients_for_two_minutes_at_most() {
+        let store = MemoryCluster::new();
+        for (seconds_ago, reason) in [(0, Some(STARTING)), (100, Some(STARTING)), (121, None)] {
+            let since = Some(Timestamp(Timestamp::now().0 - seconds_ago * 1000));
+            SiteState::update(&store, |state| state.unchecked_since = since).await.unwrap();
+            assert_eq!(unknown_recipient_deferral(&store).await.unwrap(), reason);
+            assert_eq!(site_deferral(&store).await.unwrap(), None);
         }
     }
 

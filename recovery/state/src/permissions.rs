@@ -11,7 +11,9 @@ pub struct Permissions {
     /// Erase mail, and lift legal holds from shards. An unmerged history may have legal holds, and may
     /// need packs of the cold tier.
     pub delete: bool,
-    /// Reject an unknown recipient, or give its mail to the catch-all. An unmerged directory may have it.
+    /// Reject an unknown recipient, or give its mail to the catch-all. An unmerged directory may have it,
+    /// and so may a backup that has not been checked since a node's start.
+
     pub reject: bool,
     /// Send queued mail, and delete packs. A clone shares both with its original.
     pub send: bool,
@@ -37,7 +39,7 @@ impl Permissions {
         };
         Ok(Permissions {
             delete: forks.is_empty(),
-            reject: !forks.iter().any(has_directory),
+            reject: !forks.iter().any(has_directory) && !state.is_unchecked(),
             send: !state.is_clone,
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! It is one setting, so that a recipient or a login costs one cached read.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
@@ -13,6 +13,10 @@ use mailrook_types::{Address, Timestamp};
 use serde::{Deserialize, Serialize};
 
 const STATE: Setting<'static, SiteState> = Setting::new(SETTING_SITE_STATE, Codec::JSON);
+
+/// Time after which a site serves although it cannot read its repository. It is enough for an object
+/// store to restart; a wrong setting must not stop mail.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// State of this site. The default is that of a site with nothing outstanding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +31,12 @@ pub struct SiteState {
     /// True if another copy of this cluster uses its repository. The queue then stands still.
     pub is_clone: bool,
     /// Real and temporary address of each account that is being restored.
-    pub staged: Vec<(Address, Address)>,
+        pub staged: Vec<(Address, Address)>,
+    /// Time at which a node has started, until the site has been compared with its backup. The node
+    /// may have been reverted to a snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unchecked_since: Option<Timestamp>,
+
 }
 
 /// Way in which a site began.
@@ -95,6 +104,11 @@ impl SiteState {
     /// Repository of this site if `backup.to` is `to`.
     pub fn repository<'a>(&'a self, to: &'a str) -> &'a str {
         self.repositories.get(to.trim_end_matches('/')).map_or(to, String::as_str)
+    }
+
+        /// True while the backup may yet show that the site was reverted.
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.unchecked_since.is_some_and(|since| Timestamp::now().distance(since) < CHECK_TIMEOUT)
     }
 
     /// Result of the search in `to`, if one has begun.

@@ -55,6 +55,32 @@ impl BackupService {
         self.site_changed.notify_one();
     }
 
+        /// Has unknown recipients deferred until the next archiving round, which notices a revert. Call
+    /// this at the start, before mail is accepted. It does not access the repository.
+    pub async fn begin_revert_check(&self) {
+        let begin = async {
+            let Some(repository) = self.read_site().await?.repository() else {
+                return Ok(());
+            };
+            if !self.shared().records().await?.repositories.contains_key(&repository) {
+                return Ok(());
+            }
+            let now = Some(Timestamp::now());
+            self.change_site(|state| state.unchecked_since = now).await
+        };
+        if let Err(error) = begin.await {
+            warn!(%error, "cannot defer unknown recipients until the backup has been checked");
+        }
+    }
+
+    /// Ends the check that was outstanding when a successful round began. A later start has its own.
+    pub(super) async fn end_revert_check(&self, begun: Timestamp) -> Result<(), ServiceError> {
+        let end = |state: &mut SiteState| {
+            state.unchecked_since.take_if(|since| *since == begun);
+        };
+        self.change_site(end).await
+    }
+
     /// Repository with this cluster's last scheduled snapshot.
     pub fn own_repository(&self) -> Option<String> {
         self.records.lock().last.as_ref().map(|last| last.to.clone())
