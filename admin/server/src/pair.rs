@@ -63,7 +63,7 @@ pub async fn check_merged(
         return Ok(());
     }
     Err(AdminError::Refused(format!(
-        "{name} is a former primary whose mail is not merged yet: let it run until `mailrook \
+        "{name} has mail that is not merged yet: let it run until `mailrook \
          status` shows that it has caught up. `mailrook node replace {name} --force` gives that \
          mail up",
         name = node.name

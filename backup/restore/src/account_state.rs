@@ -206,7 +206,7 @@ impl<'a> DirectoryState<'a> {
         listing.read_all(|query| self.ask(query))
     }
 
-    fn ask(&self, query: &MetaQuery) -> Result<MetaAnswer, RestoreError> {
+    pub(crate) fn ask(&self, query: &MetaQuery) -> Result<MetaAnswer, RestoreError> {
         answer_query(self.view, i64::MAX, query).map_err(damaged)
     }
 }

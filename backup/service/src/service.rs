@@ -287,7 +287,7 @@ impl BackupService {
     async fn archive_logs(&self, job: &BackupJob) {
         let _archiving = self.archiving.lock().await;
         let mut archive = self.archive.lock().clone().unwrap_or_default();
-                let before = archive.problem.take();
+        let before = archive.problem.take();
         let unchecked_since = self.site.lock().state.unchecked_since;
 
         archive.advance(&self.workers, &self.replicas, job, self.started).await;
@@ -298,7 +298,7 @@ impl BackupService {
             (None, Some(_)) => info!("Raft log archiving resumed"),
             _ => {}
         }
-                if let (Some(since), None) = (unchecked_since, &archive.problem) {
+        if let (Some(since), None) = (unchecked_since, &archive.problem) {
             // After a failure, the next round ends the check.
             let _ = self.end_revert_check(since).await;
         }

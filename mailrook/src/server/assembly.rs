@@ -102,7 +102,7 @@ pub(super) async fn running_server(
         unreached_shard: Arc::default(),
         close,
     });
-        running.backups.begin_site_check().await;
+    running.backups.begin_site_check().await;
     running.backups.begin_revert_check().await;
 
     if let Some(cluster) = &store.cluster {

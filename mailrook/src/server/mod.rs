@@ -39,6 +39,7 @@ mod recovery;
 mod reload;
 mod reports;
 mod restart;
+mod restored_revocations;
 mod rolling_update;
 mod rspamd_training;
 mod running_server;
@@ -155,6 +156,8 @@ impl Server {
         let running =
             assembly::running_server(options, &bootstrap, &services, close, &mut jobs).await?;
         let admin = assembly::admin_handler(&running, &services);
+        let config = running.config.read().clone();
+        restored_revocations::repeat(&config, &admin, &mut jobs).await?;
         jobs::start(&mut jobs, &running, &services, &admin, &bootstrap.mail_ports);
 
         let acme = start_acme(&running, &services, &mut jobs).await?;

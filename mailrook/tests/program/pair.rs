@@ -194,6 +194,30 @@ fn old_primary_is_merged_after_the_mode_has_ended_with_its_new_account_and_beyon
     site.check_mail();
 }
 
+#[test]
+fn standby_is_merged_into_a_reverted_primary_that_has_served() {
+    let mut site = start_pair(2);
+    site.machines.save(&[0, 1], &[0, 1]);
+    until_pair(&mut site, 0);
+    site.change();
+    until_pair(&mut site, 0);
+    site.machines.kill(&[1]);
+    site.machines.revert(&[0]);
+    site.node().until_status("serves nothing until its standby confirms");
+    site.run(&from_guide("recover --lost mail2"));
+    site.node().until_ready();
+    site.deliver_unseen(USERS[0], "after the revert");
+
+    site.machines.nodes[1].serve();
+    site.node().until_status("old copy");
+    let said = site.run("recover --yes");
+    assert!(said.contains("in service since: n1. That data stays"), "{said}");
+    site.machines.nodes[1].until_status(LEFT);
+    until_pair(&mut site, 0);
+    site.forget_uids();
+    assert_eq!(site.check(), "held");
+}
+
 /// Starts the first two of so many machines as a pair, with accounts, rights and mail.
 fn start_pair(machines: u16) -> Site {
     let mut site = Site::new(Machines::new(machines), false);

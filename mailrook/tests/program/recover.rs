@@ -204,6 +204,68 @@ fn all_reverted_at_several_moments_continue_from_the_backup() {
 
 #[test]
 #[ignore = "needs --long"]
+fn third_node_is_merged_into_a_reverted_majority_that_has_served() {
+    let mut site = Site::new(Machines::new(3), false);
+    site.form(0..3);
+    site.populate();
+    site.machines.save(&ALL, &ALL);
+    site.change();
+    site.node().retry(&["cluster", "verify"]);
+    site.machines.kill(&[2]);
+    site.machines.revert(&[0, 1]);
+    site.node().until_ready();
+    site.deliver_unseen(USERS[0], "after the revert");
+
+    site.machines.nodes[2].serve();
+    site.machines.nodes[..2].iter().for_each(|node| node.until_status("old copy"));
+    site.run("recover --yes");
+    site.machines.nodes[2].until_status("were not merged");
+    site.machines.until_connected(&ALL);
+    site.forget_uids();
+    assert_eq!(site.check(), "held");
+    site.node().retry(&["cluster", "verify"]);
+}
+
+#[test]
+fn restore_to_an_earlier_time_repeats_later_revocations() {
+    let mut site = Site::start(Machines::new(2), 1);
+    let at = chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Millis, true);
+    site.change();
+    site.machines.kill(&[0]);
+    site.at = 1;
+    let key = site.machines.data("backup.key");
+    let said = site.run(&format!("restore cluster --key {} --at {at}", key.display()));
+    assert!(said.contains("password phone of a@example.test"), "{said}");
+    site.machines.nodes[1].serve();
+    site.node().until_ready();
+    assert_eq!(site.rights(), [""; 0]);
+
+    // What the operator grants again stays.
+    site.run(&format!("share add {} {} read", USERS[0], USERS[1]));
+    site.machines.nodes[1].stop();
+    site.machines.nodes[1].serve();
+    site.node().until_ready();
+    assert_eq!(site.rights(), ["share"]);
+}
+
+#[test]
+fn restarted_server_defers_unknown_recipients_until_it_has_read_its_backup() {
+    let machines = Machines::new(1);
+    machines.nodes[0].make_standalone();
+    let mut site = Site::start(machines, 1);
+    site.machines.nodes[0].stop();
+    let (backup, away) = (site.machines.data("backup"), site.machines.data("unmounted"));
+    fs::rename(&backup, &away).unwrap();
+    site.machines.nodes[0].serve();
+    site.deliver("known recipients get mail");
+    let reply = site.reply_to(UNKNOWN);
+    assert!(reply.starts_with("451 "), "{reply}");
+    fs::rename(&away, &backup).unwrap();
+    site.until_reply(UNKNOWN, "550 ");
+}
+
+#[test]
+#[ignore = "needs --long"]
 fn damaged_directory_of_a_server_that_does_not_start_is_restored_in_place() {
     let machines = Machines::new(1);
     machines.nodes[0].make_standalone();

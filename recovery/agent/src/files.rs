@@ -5,8 +5,7 @@
 //! recovery/work/PLAN/BATCH-SHARD/INDEX  entries for a replica, from that index on
 //! recovery/work/PLAN/restored/          data directory with the groups restored from the backup
 //! recovery/fork/SHARD                   the group's state at this node's takeover, until the merge
-//! recovery/return                       this node's latest return after a takeover
-
+//! recovery/return                       this node's latest return after a takeover or a revert
 //! recovery/merge/                       progress of its merge
 //! store/LEVEL                           highest feature level that a standalone server has reached
 //! ```
@@ -217,7 +216,7 @@ impl RecoveryFiles {
             store.raise_generation(record.decision.as_ref().map_or(0, |of| of.generation))?;
             MemberList::open(self.cluster.join("nodes"), record.node)?.unmark_old_copy()?;
         }
-        Ok(())
+        Ok(self.give_up_superseded(store, record)?)
     }
 
     pub(crate) fn merge_folder(&self) -> PathBuf {

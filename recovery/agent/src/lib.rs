@@ -36,7 +36,7 @@ pub use files::RecoveryFiles;
 pub use follow_up::RecoveryProblem;
 pub use keep::{check_split, keep_node};
 pub use merger::{
-    HistoryMerger, MergeOutcome, REVOKED, ReturnedGroup, ReturnedState, ReturnedTables,
+    ForkCause, HistoryMerger, MergeOutcome, REVOKED, ReturnedGroup, ReturnedState, ReturnedTables,
     describe_left,
 };
 pub use pair::PairPlan;

@@ -18,7 +18,22 @@ pub trait HistoryMerger: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns the cause, for `status`. Damage is no error: it belongs in the outcome.
-    fn merge(&self, tables: &ReturnedTables<'_>, progress: &Path) -> Result<MergeOutcome, String>;
+    fn merge(
+        &self,
+        tables: &ReturnedTables<'_>,
+        cause: ForkCause,
+        progress: &Path,
+    ) -> Result<MergeOutcome, String>;
+}
+
+/// Reason why the site has gone on without a node's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForkCause {
+    /// Another node took over, so both histories may have run at the same time.
+    Takeover,
+    /// Reverted nodes have served after its end. No fork is known, and the node has kept the groups that
+    /// they have not changed.
+    Revert,
 }
 
 /// Groups of the history that this node has given up, without those whose tables do not open. That may

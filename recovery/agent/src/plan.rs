@@ -127,7 +127,21 @@ impl PlanRecord {
 
     /// True if the decision changes the node's files.
     pub(crate) fn changes_store(&self) -> bool {
-        self.own_groups().next().is_some() || self.plan.old_copies.contains(&self.node)
+        self.own_groups().next().is_some()
+            || self.plan.old_copies.contains(&self.node)
+            || self.is_superseded(ShardId::META)
+    }
+
+    /// True if the group goes on from a reverted node, and this one was not reverted. Its replica may
+    /// then have entries that no other has.
+    pub(crate) fn is_superseded(&self, shard: ShardId) -> bool {
+        let Plan { old_copies, pair, .. } = &self.plan;
+        let group = self.decision.as_ref().and_then(|decision| decision.groups.get(&shard));
+        pair.is_none()
+            && !old_copies.contains(&self.node)
+            && group.is_some_and(|of| {
+                of.source != GroupSource::Restored && old_copies.contains(&of.node)
+            })
     }
 
     /// True while the plan keeps replicas stopped, or waits for a restart.

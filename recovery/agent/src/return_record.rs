@@ -1,14 +1,14 @@
-//! A node's progress in its return after a takeover, and the step that needs a closed store.
+//! A node's progress in its return after a takeover or a revert, and the step that needs a closed store.
 
 use std::{fs, io, path::PathBuf};
 
 use mailrook_cluster::{NodeOpenError, QuorumRecovery};
 use mailrook_store_client::state_machine_factory;
-use mailrook_types::{NodeId, Timestamp};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    RecoveryError, RecoveryFiles,
+    PlanRecord, RecoveryError, RecoveryFiles,
     files::{at, write},
 };
 
@@ -22,6 +22,8 @@ pub(crate) enum ReturnStage {
     Unmerged,
     /// The merge ended at this time.
     Merged(Timestamp),
+    /// Like [`ReturnStage::Unmerged`], but for the groups that go on from reverted nodes.
+    Superseded,
 }
 
 /// Latest return of a node. It is kept for good, because every hello names the takeover.
@@ -74,10 +76,37 @@ impl RecoveryFiles {
             Err(NodeOpenError::Damaged { .. }) => return self.save_return(&record),
             opened => opened.map_err(RecoveryError::failed)?,
         };
-        let given_up = store.give_up_replicas(&state_machine_factory());
+        let given_up = store.give_up_replicas(&state_machine_factory(), |_| true);
         store.close();
         given_up.map_err(RecoveryError::failed)?;
         self.save_return(&ReturnRecord { stage: ReturnStage::Unmerged, ..record })
+    }
+
+    /// Gives up the replicas that lose to those of reverted nodes, so that they are merged. That needs
+    /// this node's own directory, which says whose mail they hold.
+    pub(crate) fn give_up_superseded(
+        &self,
+        store: &mut QuorumRecovery,
+        plan: &PlanRecord,
+    ) -> Result<(), RecoveryError> {
+        if !plan.is_superseded(ShardId::META) {
+            return Ok(());
+        }
+        let before = self.load_return()?;
+        // After a crash, the directory may have been given up already.
+        if before.as_ref().is_none_or(|of| of.stage != ReturnStage::Superseded) {
+            let mut replicas = store.surviving_replicas().into_iter();
+            let directory = replicas.find(|replica| replica.shard() == ShardId::META);
+            if !directory.is_some_and(|of| of.report(false).is_ok_and(|of| of.is_intact())) {
+                return Ok(());
+            }
+            let (takeover, left) = before.map(|of| (of.takeover, of.left)).unwrap_or_default();
+            let stage = ReturnStage::Superseded;
+            self.save_return(&ReturnRecord { node: plan.node, takeover, stage, left })?;
+        }
+        let machines = &state_machine_factory();
+        let given_up = store.give_up_replicas(machines, |shard| plan.is_superseded(shard));
+        given_up.map_err(RecoveryError::failed)
     }
 
     fn return_path(&self) -> PathBuf {
@@ -98,5 +127,6 @@ mod tests {
         let stages =
             [ReturnStage::Yielded, ReturnStage::Unmerged, ReturnStage::Merged(Timestamp(2))];
         assert_eq!(stages.map(encode), ["00010300010161", "00010301010161", "0001030204010161"]);
+        assert_eq!(encode(ReturnStage::Superseded), "00010303010161");
     }
 }

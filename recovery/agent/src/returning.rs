@@ -15,7 +15,8 @@ use mailrook_types::{ShardId, Timestamp};
 use tokio::time::sleep;
 
 use crate::{
-    HistoryMerger, MergeOutcome, RecoveryAgent, RecoveryError, ReturnedGroup, ReturnedState,
+    ForkCause, HistoryMerger, MergeOutcome, RecoveryAgent, RecoveryError, ReturnedGroup,
+    ReturnedState,
     agent::blocking,
     describe_left,
     fork::ForkRecord,
@@ -95,7 +96,16 @@ impl RecoveryAgent {
         if let ReturnStage::Merged(time) = record.stage {
             merged_at = time;
         } else {
-            let mut left = self.merge(client, Arc::clone(merger)).await?;
+            let mut cause = ForkCause::Takeover;
+            if record.stage == ReturnStage::Superseded {
+                cause = ForkCause::Revert;
+                // No takeover has recorded this fork.
+                if Fork::on_node(client).await.map_err(RecoveryError::failed)?.is_none() {
+                    let fork = Fork::Node { node: record.node, takeover };
+                    fork.record(client).await.map_err(RecoveryError::failed)?;
+                }
+            }
+            let mut left = self.merge(client, Arc::clone(merger), cause).await?;
             left.extend((record.stage == ReturnStage::Yielded).then(|| LOG_DAMAGED.to_owned()));
             left.iter().for_each(|line| tracing::warn!("{}", describe_left(line)));
             self.update_return(takeover, |record| {
@@ -139,13 +149,15 @@ impl RecoveryAgent {
         &self,
         client: &StoreClient,
         merger: Arc<dyn HistoryMerger>,
+        cause: ForkCause,
     ) -> Result<Vec<String>, RecoveryError> {
         let access = self.access()?;
         let stores = Vec::from_iter(access.peers.iter().flat_map(|(all, _)| all.store_members()));
         let node = access.node()?;
         let tables = blocking(move || node.open_former_tables().map_err(RecoveryError::failed));
         let (tables, mut forks, mut skips) = (tables.await?, BTreeMap::new(), Vec::new());
-        for shard in Vec::from_iter(tables.keys().copied()) {
+        for shard in Vec::from_iter(tables.keys().copied().filter(|_| cause == ForkCause::Takeover))
+        {
             let Some(fork) = self.fetch_fork(&stores, shard).await? else { continue };
             let opened = tables[&shard].opened.as_ref().filter(|_| shard != ShardId::META);
             let reached = opened.and_then(|(store, _)| skip_count(&**store as &dyn ReadView).ok());
@@ -165,7 +177,7 @@ impl RecoveryAgent {
             for shard in tables.keys().filter(is_new) {
                 node.forget_former_group(*shard).map_err(RecoveryError::failed)?;
             }
-            let mut outcome = run_merger(&*merger, &tables, forks, &cold, &work_dir)?;
+            let mut outcome = run_merger(&*merger, &tables, (forks, cause), &cold, &work_dir)?;
             let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
             outcome.damaged.extend(known.map(|(shard, _)| *shard));
             quarantine_damaged(&node, outcome)
@@ -185,7 +197,8 @@ impl RecoveryAgent {
 fn run_merger(
     merger: &dyn HistoryMerger,
     tables: &BTreeMap<ShardId, FormerTables>,
-    forks: BTreeMap<ShardId, ForkRecord>,
+    (forks, cause): (BTreeMap<ShardId, ForkRecord>, ForkCause),
+
     cold: &ColdReader,
     work_dir: &Path,
 ) -> Result<MergeOutcome, RecoveryError> {
@@ -212,7 +225,7 @@ fn run_merger(
         let fork = fork.map(|fork| if fork.position.index > position.index { end } else { fork });
         groups.insert(*shard, ReturnedGroup { fork, end });
     }
-    merger.merge(&groups, work_dir).map_err(RecoveryError::Failed)
+    merger.merge(&groups, cause, work_dir).map_err(RecoveryError::Failed)
 }
 
 fn quarantine_damaged(node: &Node, outcome: MergeOutcome) -> Result<Vec<String>, RecoveryError> {

@@ -47,7 +47,7 @@ impl Recover<'_> {
         if lines.is_empty() || summary.has_plan() {
             return Ok(());
         }
-        summary.say(&format!("The merge of a former primary reports:{lines}"));
+        summary.say(&format!("The merge of a node's former history reports:{lines}"));
         if self.arguments.dry_run {
             return Ok(());
         }

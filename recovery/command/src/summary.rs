@@ -101,10 +101,7 @@ impl<'a> Summary<'a> {
             self.say(&describe_pair(survey, plan, pair));
         }
         if !plan.old_copies.is_empty() {
-            let old = survey.names(&plan.old_copies);
-            self.say(&format!(
-                "Reverted to an earlier state, and to be brought up to date: {old}."
-            ));
+            self.say(&describe_revert(survey, plan));
         }
         let is_plain =
             pair.is_some() && backup.own().is_none() && !self.command.arguments.start_afresh;
@@ -255,6 +252,21 @@ impl<'a> Summary<'a> {
             ),
             _ => None,
         }
+    }
+}
+
+/// Says whose data stays in a plan with reverted nodes.
+fn describe_revert(survey: &Survey<'_>, plan: &Plan) -> String {
+    let old = survey.names(&plan.old_copies);
+    let source =
+        survey.best_replica(ShardId::META).filter(|_| plan.groups.contains(&ShardId::META));
+    match source.is_some_and(|(node, _)| plan.old_copies.contains(&node)) {
+        false => format!("Reverted to an earlier state, and to be brought up to date: {old}."),
+        true => format!(
+            "Reverted to an earlier state, but in service since: {old}. That data stays. The other \
+             nodes add the mail, accounts and revocations that only they have, and give up their other \
+             changes."
+        ),
     }
 }
 

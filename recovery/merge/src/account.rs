@@ -15,6 +15,7 @@ use mailrook_restore::{
     mail_writer::{MailWriter, message_origin},
     policies::restore_own_policies,
     recreated::Object,
+    revocations::{LiveAccess, REBIND_ADVICE, same_account},
     shares::{PastShares, past_grants},
 };
 use mailrook_restore_plan::{LiveMail, PRIVATE_FOLDER, Rules, first_new_id};
@@ -26,7 +27,6 @@ use mailrook_types::{Address, Domain, MailboxId, MailboxName, MessageId};
 
 use crate::{
     MergeReport,
-    access::{LiveAccess, REBIND_ADVICE, same_account},
     history::{Directories, History},
     legal_holds::NewLegalHolds,
     shares::{SharedAccount, live_name},

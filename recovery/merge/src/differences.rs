@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use mailrook_store_api::meta::{PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query};
 
-use crate::{access::GRANTS, settings::site_settings};
-use mailrook_restore::{account_state::DirectoryState, error::RestoreError, policies::describe};
+use crate::settings::site_settings;
+use mailrook_restore::{
+    account_state::DirectoryState, error::RestoreError, policies::describe, revocations::GRANTS,
+};
 
 /// Policies that administrators set, besides those that grant or suspend access.
 const SETTINGS: [PolicyKind; 12] = [

@@ -16,19 +16,16 @@ use mailrook_restore::{
     live_directory::{LiveDirectory, is_staging_address},
     observer::RestoreObserver,
     recreated::Recreated,
+    revocations::{AccessComparison, LiveAccess},
     selection::Selection,
     source::GroupSource,
 };
-use mailrook_store_api::meta::{AccountRecord, meta_query};
-use mailrook_types::{AccountId, ShardId, Timestamp};
+use mailrook_store_api::meta::AccountRecord;
+use mailrook_types::{ShardId, Timestamp};
 
 use crate::{
-    MergeReport,
-    access::{AccessComparison, LiveAccess},
-    account::AccountMerge,
-    differences,
-    legal_holds::NewLegalHolds,
-    queue, settings, shares,
+    MergeReport, account::AccountMerge, differences, legal_holds::NewLegalHolds, queue, settings,
+    shares,
 };
 
 const UNKNOWN_DIRECTORY: &str = "The moment to which the accounts were set back is unknown. So \
@@ -215,7 +212,6 @@ impl Merge<'_> {
             at_end: past.at_end,
             fork_time: fork.map(|fork| fork.time),
             end_time: history.shared_until.ok_or_else(lost)?,
-            signed_out: past.signed_out()?,
         };
         for revocation in comparison.revocations()? {
             if report.revoke(self.server, revocation.what, &revocation.request)? {
@@ -242,20 +238,5 @@ impl Merge<'_> {
             thread::sleep(SKIP_POLL_INTERVAL);
         }
         Ok(())
-    }
-}
-
-impl Directories<'_> {
-    /// Lists the accounts that have ended a session after the fork.
-    pub(crate) fn signed_out(&self) -> Result<HashSet<AccountId>, RestoreError> {
-        let Some(at_fork) = self.at_fork else { return Ok(HashSet::new()) };
-        let last = at_fork.read(meta_query::revocations(None))?.last;
-        Ok(self
-            .at_end
-            .read(meta_query::revocations(Some(last)))?
-            .accounts
-            .into_iter()
-            .flatten()
-            .collect())
     }
 }

@@ -8,7 +8,6 @@
 //!
 //! *Architecture Invariant:* only the modules `backup` and `tables` know where a history is.
 
-mod access;
 mod account;
 mod backup;
 mod clients;

@@ -11,10 +11,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{Address, MailboxName, Rights, RightsUpdate};
 
-use crate::{
-    access::{LiveAccess, same_account},
-    report::MergeReport,
-};
+use crate::report::MergeReport;
 use mailrook_restore::{
     account_state::{AccountState, DirectoryState},
     admin_connection::AdminConnection,
@@ -22,6 +19,7 @@ use mailrook_restore::{
     live_account::LiveAccount,
     live_directory::LiveDirectory,
     redirects::Redirects,
+    revocations::{LiveAccess, same_account},
 };
 
 /// Removes the members that the history has removed from aliases. An alias that would lose all of

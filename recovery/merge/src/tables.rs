@@ -1,4 +1,4 @@
-//! The history in the tables of a former primary, which that node's own server merges.
+//! The history in the tables that a node has given up, which its own server merges.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -9,7 +9,7 @@ use mailrook_cluster::ImportPosition;
 use mailrook_config::Config;
 use mailrook_kv::{KeySpace, KvError, ScanDirection};
 use mailrook_mailbox::{account_digest, cold::find_cold_part};
-use mailrook_recovery::{HistoryMerger, MergeOutcome, ReturnedState, ReturnedTables};
+use mailrook_recovery::{ForkCause, HistoryMerger, MergeOutcome, ReturnedState, ReturnedTables};
 use mailrook_restore::{
     admin_connection::AdminConnection,
     error::{RestoreError, damaged, failed},
@@ -77,7 +77,12 @@ impl TableMerger {
 }
 
 impl HistoryMerger for TableMerger {
-    fn merge(&self, groups: &ReturnedTables<'_>, progress: &Path) -> Result<MergeOutcome, String> {
+    fn merge(
+        &self,
+        groups: &ReturnedTables<'_>,
+        cause: ForkCause,
+        progress: &Path,
+    ) -> Result<MergeOutcome, String> {
         let server = &AdminConnection::new(AdminClient::new(&self.config.admin.socket));
         let end = &Tables(groups.iter().map(|(shard, of)| (*shard, of.end)).collect());
         let state =
@@ -86,13 +91,17 @@ impl HistoryMerger for TableMerger {
             let is_end = fork.position == end.0[shard].position;
             (*shard, ForkPoint { state, time: Timestamp(fork.position.time_ms), is_end })
         });
+        let shared = match cause {
+            ForkCause::Takeover => state,
+            ForkCause::Revert => end,
+        };
         let history = History {
             end,
             forks: forks.collect(),
-            // Both histories have run at the same time.
-            shared_until: state.0.get(&ShardId::META).map(|fork| Timestamp(fork.position.time_ms)),
-            has_changed: &|account| {
-                end.digest(account).is_none_or(|now| Some(now) != state.digest(account))
+            shared_until: shared.0.get(&ShardId::META).map(|of| Timestamp(of.position.time_ms)),
+            has_changed: &|account| match end.digest(account) {
+                Some(now) => Some(now) != state.digest(account),
+                None => cause == ForkCause::Takeover || end.0.contains_key(&account.shard),
             },
         };
         let merge =
@@ -109,7 +118,8 @@ impl HistoryMerger for TableMerger {
             }
             merged => merged.map_err(|error| error.to_string())?,
         }
-        if report.is_complete() {
+        // After a revert, the backup knows the fork, and so has more to give.
+        if report.is_complete() && cause == ForkCause::Takeover {
             // After an error, `status` goes on asking for the key.
             drop(self.forget_backups(server, end));
         }

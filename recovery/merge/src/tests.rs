@@ -4,7 +4,7 @@
 #[path = "../../../backup/restore/src/tests/cluster.rs"]
 mod cluster;
 
-use std::{collections::HashSet, time::Duration};
+use std::time::Duration;
 
 use mailrook_cluster::ImportPosition;
 use mailrook_kv::{KeySpace, KvStore, KvWriteBatch, MemorySnapshot, MemoryStore};
@@ -17,6 +17,7 @@ use mailrook_restore::{
     error::RestoreError,
     live_directory::LiveDirectory,
     queue_replay::queued_jobs,
+    revocations::{AccessComparison, LiveAccess, REBIND_ADVICE},
     source::{EntryVisitor, GroupSource, RecordVisitor},
 };
 use mailrook_store_api::{
@@ -34,15 +35,8 @@ use mailrook_types::{Address, ShardId, Timestamp};
 
 use self::cluster::{ONE, TestCluster, new_site};
 use crate::{
-    MergeReport, TableMerger,
-    access::{AccessComparison, LiveAccess, REBIND_ADVICE},
-    account::AccountAtFork,
-    differences,
-    fork::last_position,
-    history::Directories,
-    legal_holds::NewLegalHolds,
-    queue::ended_jobs,
-    tables::Tables,
+    MergeReport, TableMerger, account::AccountAtFork, differences, fork::last_position,
+    legal_holds::NewLegalHolds, queue::ended_jobs, tables::Tables,
 };
 
 fn state(view: &MemorySnapshot) -> ReturnedState<'_> {
@@ -133,9 +127,8 @@ fn revocations_are_repeated_and_later_grants_stay() {
     let view = live.groups[&ShardId::META].store.snapshot();
     let live = &LiveAccess::read(&|query| Ok(answer_query(&view, 0, query).unwrap())).unwrap();
     let found = DirectoryState::with(&abandoned, |at_end| {
-        let (end_time, signed_out) = (Timestamp(abandoned.time_ms), HashSet::new());
-        AccessComparison { live, at_fork: None, at_end, fork_time: None, end_time, signed_out }
-            .revocations()
+        let end_time = Timestamp(abandoned.time_ms);
+        AccessComparison { live, at_fork: None, at_end, fork_time: None, end_time }.revocations()
     });
     let found = found.unwrap();
     let expected = [
@@ -188,9 +181,9 @@ fn access_that_the_new_primary_has_granted_meanwhile_stays() {
     let (view, end) = (meta(&live), meta(&old));
     let live = &LiveAccess::read(&|query| Ok(answer_query(&view, 0, query).unwrap())).unwrap();
     let (at_fork, at_end) = (Some(&DirectoryState::of_view(&fork)), &DirectoryState::of_view(&end));
-    let signed_out = Directories { at_fork, at_end }.signed_out().unwrap();
+
     let comparison =
-        AccessComparison { live, at_fork, at_end, fork_time: Some(end_time), end_time, signed_out };
+        AccessComparison { live, at_fork, at_end, fork_time: Some(end_time), end_time };
     let found = Vec::from_iter(comparison.revocations().unwrap().into_iter().map(|of| of.what));
     assert_eq!(found, ["password main of ann@example.test", "sessions of ann@example.test"]);
 }
@@ -221,7 +214,11 @@ fn merge_ends_without_its_server_and_saves_all_tables_without_the_directory() {
     let merge = |shard: ShardId| {
         let view = cluster.groups[&shard].store.snapshot();
         let group = ReturnedGroup { fork: Some(state(&view)), end: state(&view) };
-        TableMerger::new(config.clone()).merge(&[(shard, group)].into(), "/dev/null".as_ref())
+        TableMerger::new(config.clone()).merge(
+            &[(shard, group)].into(),
+            mailrook_recovery::ForkCause::Takeover,
+            "/dev/null".as_ref(),
+        )
     };
     assert!(merge(ShardId::META).is_err());
     assert_eq!(Vec::from_iter(merge(ONE).unwrap().damaged), [ONE]);

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Permissions, RepositoryCheck, SiteState,
-        site_state::CHECK_TIMEOUT,
+    site_state::CHECK_TIMEOUT,
     staged_accounts::{is_staged, users},
 };
 
@@ -49,7 +49,7 @@ pub async fn recipient_deferral(
     {
         return Ok(Some("this account is being restored"));
     }
-        if let (Some(address), None) = (address, reason_for_site(&state))
+    if let (Some(address), None) = (address, reason_for_site(&state))
         && let Some(reason) = reason_for_unknown(directory, &state).await?
         && Box::pin(is_for_catch_all(directory, address)).await?
     {
@@ -65,7 +65,7 @@ pub async fn recipient_deferral(
 pub async fn unknown_recipient_deferral(
     directory: &dyn AccountDirectory,
 ) -> Result<Option<&'static str>, StoreError> {
-        reason_for_unknown(directory, &SiteState::read(directory).await?).await
+    reason_for_unknown(directory, &SiteState::read(directory).await?).await
 }
 
 async fn reason_for_unknown(
@@ -174,7 +174,7 @@ mod tests {
         }
     }
 
-        #[tokio::test]
+    #[tokio::test]
     async fn start_defers_unknown_recipients_for_two_minutes_at_most() {
         let store = MemoryCluster::new();
         for (seconds_ago, reason) in [(0, Some(STARTING)), (100, Some(STARTING)), (121, None)] {

@@ -13,7 +13,6 @@ pub struct Permissions {
     pub delete: bool,
     /// Reject an unknown recipient, or give its mail to the catch-all. An unmerged directory may have it,
     /// and so may a backup that has not been checked since a node's start.
-
     pub reject: bool,
     /// Send queued mail, and delete packs. A clone shares both with its original.
     pub send: bool,

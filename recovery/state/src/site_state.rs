@@ -31,12 +31,11 @@ pub struct SiteState {
     /// True if another copy of this cluster uses its repository. The queue then stands still.
     pub is_clone: bool,
     /// Real and temporary address of each account that is being restored.
-        pub staged: Vec<(Address, Address)>,
+    pub staged: Vec<(Address, Address)>,
     /// Time at which a node has started, until the site has been compared with its backup. The node
     /// may have been reverted to a snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unchecked_since: Option<Timestamp>,
-
 }
 
 /// Way in which a site began.
@@ -106,7 +105,7 @@ impl SiteState {
         self.repositories.get(to.trim_end_matches('/')).map_or(to, String::as_str)
     }
 
-        /// True while the backup may yet show that the site was reverted.
+    /// True while the backup may yet show that the site was reverted.
     pub(crate) fn is_unchecked(&self) -> bool {
         self.unchecked_since.is_some_and(|since| Timestamp::now().distance(since) < CHECK_TIMEOUT)
     }

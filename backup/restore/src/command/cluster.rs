@@ -29,8 +29,10 @@ use crate::{
     cluster_part::ClusterPart,
     error::{RestoreError, failed},
     later_legal_holds::later_legal_holds,
+    later_revocations::{PendingRevocations, later_revocations},
     point_in_time,
     repository::RepositorySource,
+    revocations::Revocation,
 };
 
 /// Maximum number of held queue messages shown after a restore; `mailrook queue list` shows all.
@@ -285,11 +287,20 @@ fn restore(
     drop(progress);
     if let (_, Some(why)) = later_legal_holds(source, &[])? {
         context.output.warn(&format!(
-            "later legal holds may be missing, because the later backups cannot be read: {why}. \
-             Check `mailrook legal-hold list` before users connect"
+            "later legal holds and revocations may be missing, because the later backups cannot be \
+             read: {why}. Check `mailrook legal-hold list` and `mailrook admin list` before users \
+             connect"
         ));
     }
+    let mut revocations = Vec::new();
+    if !plan.is_joining() {
+        revocations = later_revocations(source, source.target_time())?;
+    }
+    if !revocations.is_empty() {
+        PendingRevocations::in_store(&folder).write(&revocations).map_err(refused)?;
+    }
     plan.check_unchanged(source)?;
+
     source.warn_if_short(context);
     let (held, held_count) = held_jobs(&import, HELD_SHOWN)?;
     let has_reasons = records_hold_reasons(&import)?;
@@ -326,17 +337,20 @@ fn restore(
         "moment": source.target_time().rfc3339(),
         "held_jobs": held_count,
         "held": jobs,
-        "not_restored": losses,
+                "not_restored": losses,
+        "revoked": Vec::from_iter(revocations.iter().map(|of| &of.what)),
+
         "needed_files": Vec::from_iter(files.iter().map(|(key, path)| json!({ "setting": key, "path": path }))),
     });
     context.output.print(&reply, || {
         format!(
-            "{} is restored as it was {}{}. {}{}{}{}",
+            "{} is restored as it was {}{}. {}{}{}{}{}",
             plan.subject(),
             source.target_time_text(),
             if losses.is_empty() { "" } else { ", except for the losses below" },
             plan.next_steps(config, context),
             files_text(&files),
+            revocations_text(&revocations, &store),
             held_text(&held, held_count, has_reasons),
             losses.text()
         )
@@ -363,6 +377,22 @@ fn files_text(files: &[(String, String)]) -> String {
         false => format!(
             "\nThe site settings need these files, which are not in the backup. Put them on each \
              node before you start it:\n{lines}"
+        ),
+    }
+}
+
+fn revocations_text(revocations: &[Revocation], store: &Path) -> String {
+    let line = |of: &Revocation| {
+        let advice = if of.needs_password.is_some() { " (changed; set a new one)" } else { "" };
+        format!("  {}{advice}\n", of.what)
+    };
+    match revocations {
+        [] => String::new(),
+        all => format!(
+            "\nThis access was revoked later, and the server revokes it again when it starts. To keep \
+             all of it, first delete {}.\n{}",
+            PendingRevocations::in_store(store).path().display(),
+            String::from_iter(all.iter().map(line))
         ),
     }
 }

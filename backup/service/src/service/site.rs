@@ -55,7 +55,7 @@ impl BackupService {
         self.site_changed.notify_one();
     }
 
-        /// Has unknown recipients deferred until the next archiving round, which notices a revert. Call
+    /// Has unknown recipients deferred until the next archiving round, which notices a revert. Call
     /// this at the start, before mail is accepted. It does not access the repository.
     pub async fn begin_revert_check(&self) {
         let begin = async {

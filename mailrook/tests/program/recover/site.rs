@@ -210,6 +210,17 @@ impl Site {
         }
     }
 
+    /// Delivers a message that no client reads yet.
+    pub fn deliver_unseen(&mut self, user: &'static str, text: &str) {
+        deliver(self.node().port("smtp"), user, text);
+        self.mail.insert((user, text.to_owned()));
+    }
+
+    /// Forgets the UIDs that clients have seen. A reverted site without a backup reuses them.
+    pub fn forget_uids(&mut self) {
+        self.seen.clear();
+    }
+
     /// Deletes a message of each user.
     pub fn delete(&mut self, text: &str) {
         for user in USERS {

@@ -1,4 +1,5 @@
-//! Tables of a history that this node has given up, because another node took over.
+//! Tables of a history that this node has given up, because another node took over, or because reverted
+//! nodes have served without it.
 //!
 //! ```text
 //! unmerged/SHARD/   a group's directory, with its whole log applied; `damaged` marks it for the quarantine
@@ -39,15 +40,17 @@ pub struct FormerTables {
 }
 
 impl QuorumRecovery {
-    /// Applies each replica's whole log, and drops the replica but for its tables.
+    /// Applies the whole log of each replica that `is_given_up`, and drops it but for its tables.
     ///
     /// # Errors
     /// Fails if files cannot be written. Damaged tables are no error.
     pub fn give_up_replicas(
         &mut self,
         machines: &StateMachineFactory,
+        is_given_up: impl Fn(ShardId) -> bool,
     ) -> Result<(), NodeOpenError> {
-        let replicas = self.surviving_replicas();
+        let mut replicas = self.surviving_replicas();
+        replicas.retain(|replica| is_given_up(replica.shard));
         self.states.clear();
         let (dir, hard_state) = (&self.data_dir.dir, &self.data_dir.hard_state);
         make_dir(&dir.root().join(UNMERGED))?;

@@ -406,7 +406,7 @@ async fn set_aside_replica_stays_stopped_and_its_log_is_quarantined() {
 }
 
 fn give_up(dir: &Path) {
-    with_recovery(dir, |recovery| recovery.give_up_replicas(&machines())).unwrap();
+    with_recovery(dir, |recovery| recovery.give_up_replicas(&machines(), |_| true)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

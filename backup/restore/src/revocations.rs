@@ -1,4 +1,4 @@
-//! Revocations in the directory of an abandoned history, as requests to the running cluster.
+//! Revocations in a history that the site does not continue, as requests to the running cluster.
 //!
 //! A live record that is not newer than the history's end was part of that history. If the end
 //! lacks it, or has changed it, it was revoked. This needs no fork, and spares every later grant.
@@ -16,9 +16,10 @@ use mailrook_store_api::meta::{
     PolicySelection, PolicySubject, meta_list, meta_query,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use mailrook_restore::{
+use crate::{
     account_state::DirectoryState,
     admin_connection::AdminConnection,
     error::{RestoreError, failed},
@@ -27,7 +28,7 @@ use mailrook_restore::{
 };
 
 /// Policies that grant access. Tokens precede roles, whose removal deletes tokens too.
-pub(crate) const GRANTS: [PolicyKind; 5] = [
+pub const GRANTS: [PolicyKind; 5] = [
     PolicyKind::ADMIN_TOKEN,
     PolicyKind::ADMIN_ROLE,
     PolicyKind::SEND_AS,
@@ -36,43 +37,50 @@ pub(crate) const GRANTS: [PolicyKind; 5] = [
 ];
 
 /// Policies that take access away.
-pub(crate) const SUSPENSIONS: [PolicyKind; 2] =
-    [PolicyKind::DOMAIN_SUSPENSION, PolicyKind::SENDING_HOLD];
+const SUSPENSIONS: [PolicyKind; 2] = [PolicyKind::DOMAIN_SUSPENSION, PolicyKind::SENDING_HOLD];
 
 /// Explains why an account is disabled instead of getting the history's single sign-on binding.
-pub(crate) const REBIND_ADVICE: &str = "whose single sign-on binding is not copied: run `mailrook \
+pub const REBIND_ADVICE: &str = "whose single sign-on binding is not copied: run `mailrook \
     account sso rebind`, then `mailrook account enable`";
 
 type Policies = HashMap<PolicyKey, PolicyRecord>;
 
 /// Accounts and grants of the running cluster.
-pub(crate) struct LiveAccess {
-    pub(crate) accounts: BTreeMap<AccountId, AccountRecord>,
+pub struct LiveAccess {
+    /// The accounts.
+    pub accounts: BTreeMap<AccountId, AccountRecord>,
     policies: Vec<PolicyRecord>,
 }
 
 /// Request that takes access away.
-pub(crate) struct Revocation {
-    pub(crate) what: String,
-    pub(crate) request: AdminRequest,
+#[derive(Serialize, Deserialize)]
+
+pub struct Revocation {
+    /// Description of the access.
+    pub what: String,
+    /// The request.
+    pub request: AdminRequest,
     /// Account whose password was replaced by one that is not copied.
-    pub(crate) needs_password: Option<String>,
+    pub needs_password: Option<String>,
 }
 
 /// Comparison of the running cluster's access rights with those of an abandoned history.
-pub(crate) struct AccessComparison<'a> {
-    pub(crate) live: &'a LiveAccess,
-    pub(crate) at_fork: Option<&'a DirectoryState<'a>>,
-    pub(crate) at_end: &'a DirectoryState<'a>,
-    pub(crate) fork_time: Option<Timestamp>,
+pub struct AccessComparison<'a> {
+    /// Rights of the running cluster.
+    pub live: &'a LiveAccess,
+    /// Directory at the fork, if that is known.
+    pub at_fork: Option<&'a DirectoryState<'a>>,
+    /// Directory at the end of the history.
+    pub at_end: &'a DirectoryState<'a>,
+    /// Log time of the fork.
+    pub fork_time: Option<Timestamp>,
     /// Log time of the last change that `at_end` has, or of the fork if both histories ran at once.
-    pub(crate) end_time: Timestamp,
-    /// Accounts that have ended a session after the fork.
-    pub(crate) signed_out: HashSet<AccountId>,
+    pub end_time: Timestamp,
 }
 
 impl LiveAccess {
-    pub(crate) fn load(server: &AdminConnection) -> Result<LiveAccess, RestoreError> {
+    /// Reads from a running server.
+    pub fn load(server: &AdminConnection) -> Result<LiveAccess, RestoreError> {
         LiveAccess::read(&|query| {
             let call = restore_calls::access(site_subject(), STANDARD.encode(query.encode()));
             let answer = STANDARD.decode(server.send(call)?).map_err(failed)?;
@@ -81,7 +89,7 @@ impl LiveAccess {
     }
 
     /// Reads from the directory that answers `ask`.
-    pub(crate) fn read(
+    pub fn read(
         ask: &dyn Fn(&MetaQuery) -> Result<MetaAnswer, RestoreError>,
     ) -> Result<LiveAccess, RestoreError> {
         let accounts = meta_list::accounts(None).read_all(ask)?.into_iter();
@@ -93,7 +101,7 @@ impl LiveAccess {
     }
 
     /// Address of an account or alias.
-    pub(crate) fn address(&self, subject: &PolicySubject) -> Option<Address> {
+    pub fn address(&self, subject: &PolicySubject) -> Option<Address> {
         match subject {
             PolicySubject::Account(id) => Some(self.accounts.get(id)?.address.clone()),
             PolicySubject::Alias(alias) => Some(alias.clone()),
@@ -104,11 +112,11 @@ impl LiveAccess {
 
 impl AccessComparison<'_> {
     /// Lists the requests that repeat the history's revocations.
-    pub(crate) fn revocations(&self) -> Result<Vec<Revocation>, RestoreError> {
-        let mut found = Vec::new();
+    pub fn revocations(&self) -> Result<Vec<Revocation>, RestoreError> {
+        let (mut found, signed_out) = (Vec::new(), self.signed_out()?);
         for account in self.live.accounts.values() {
             if account.created <= self.end_time && !is_staging_address(&account.address) {
-                found.extend(self.of_account(account)?);
+                found.extend(self.of_account(account, signed_out.contains(&account.id))?);
             }
         }
         let at_end = policies(self.at_end)?;
@@ -127,7 +135,19 @@ impl AccessComparison<'_> {
         Ok(found)
     }
 
-    fn of_account(&self, live: &AccountRecord) -> Result<Vec<Revocation>, RestoreError> {
+    /// Lists the accounts that have ended a session after the fork.
+    fn signed_out(&self) -> Result<HashSet<AccountId>, RestoreError> {
+        let Some(at_fork) = self.at_fork else { return Ok(HashSet::new()) };
+        let last = at_fork.read(meta_query::revocations(None))?.last;
+        let later = self.at_end.read(meta_query::revocations(Some(last)))?;
+        Ok(later.accounts.into_iter().flatten().collect())
+    }
+
+    fn of_account(
+        &self,
+        live: &AccountRecord,
+        has_signed_out: bool,
+    ) -> Result<Vec<Revocation>, RestoreError> {
         let address = || live.address.clone();
         let past = same_account(self.at_end, live)?;
         let mut found = Vec::new();
@@ -145,7 +165,7 @@ impl AccessComparison<'_> {
         let Some(past) = past else {
             return Ok(found);
         };
-        let mut has_ended_sessions = self.signed_out.contains(&live.id)
+        let mut has_ended_sessions = has_signed_out
             || live.credentials.is_empty()
                 && past.credentials_version > live.credentials_version
                 && past.credentials.is_empty();
@@ -261,7 +281,7 @@ impl AccessComparison<'_> {
 
 /// Finds an account in another state of the directory. After a rollback, its ID alone may name
 /// another person.
-pub(crate) fn same_account(
+pub fn same_account(
     directory: &DirectoryState<'_>,
     account: &AccountRecord,
 ) -> Result<Option<AccountRecord>, RestoreError> {

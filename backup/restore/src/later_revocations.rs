@@ -1,0 +1,76 @@
+//! Access that was revoked after the target time of a cluster's restore, which must not bring it back.
+//!
+//! Only a server can carry out the requests, so they wait in the restored store for its first start.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use mailrook_cluster::replace_file;
+use mailrook_store_api::meta::MetaQuery;
+use mailrook_types::Timestamp;
+
+use crate::{
+    account_state::DirectoryState,
+    error::RestoreError,
+    revocations::{AccessComparison, LiveAccess, Revocation},
+    source::GroupSource,
+};
+
+/// Lists the revocations between the source's target time and the latest recovery point. Later backups
+/// that cannot be read are left out; the search for legal holds reports them.
+pub(crate) fn later_revocations(
+    source: &dyn GroupSource,
+    target_time: Timestamp,
+) -> Result<Vec<Revocation>, RestoreError> {
+    let compare = |restored: &DirectoryState<'_>, latest: &DirectoryState<'_>| {
+        let end_ms = latest.gap.as_ref().map_or(i64::MAX, |gap| gap.position.time_ms);
+        let comparison = AccessComparison {
+            live: &LiveAccess::read(&|query: &MetaQuery| restored.ask(query))?,
+            at_fork: Some(restored),
+            at_end: latest,
+            fork_time: Some(target_time),
+            end_time: Timestamp(end_ms),
+        };
+        comparison.revocations()
+    };
+    let found = source.latest().and_then(|latest| {
+        let Some(latest) = latest else { return Ok(Vec::new()) };
+        DirectoryState::salvage(source, |restored| {
+            DirectoryState::salvage(&*latest, |latest| compare(restored, latest))
+        })
+    });
+    match found {
+        Err(RestoreError::Damaged(_) | RestoreError::Failed(_)) => Ok(Vec::new()),
+        found => found,
+    }
+}
+
+/// File of the revocations that a store's server has yet to repeat.
+pub struct PendingRevocations(PathBuf);
+
+impl PendingRevocations {
+    /// Locates the file in the directory of a store.
+    pub fn in_store(store: &Path) -> PendingRevocations {
+        PendingRevocations(store.join("revocations"))
+    }
+
+    /// Path of the file.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Reads the revocations; none if there is no file.
+    pub fn read(&self) -> io::Result<Vec<Revocation>> {
+        match fs::read(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            json => Ok(serde_json::from_slice(&json?)?),
+        }
+    }
+
+    /// Durably replaces the revocations.
+    pub fn write(&self, revocations: &[Revocation]) -> io::Result<()> {
+        replace_file(&self.0, &serde_json::to_vec(revocations)?)
+    }
+}
