@@ -209,7 +209,7 @@ fn finished_step_is_not_repeated_and_its_damage_saves_the_tables() {
 #[test]
 fn merge_ends_without_its_server_and_saves_all_tables_without_the_directory() {
     let (cluster, _) = shared_history();
-    let text = "hostname = 'a.test'\ndata_dir = '/dev/null'\nadmin.socket = '/dev/null/admin.sock'";
+    let text = "hostname = 'a.test'\ndata_dir = '/dev/null'\nadmin.socket = '/dev/null/admin.sock'\n[[tls.certificate]]\nchain = '/c'\nkey = '/k'";
     let config = mailrook_config::Config::parse(text, "/m.toml".as_ref()).unwrap();
     let merge = |shard: ShardId| {
         let view = cluster.groups[&shard].store.snapshot();
