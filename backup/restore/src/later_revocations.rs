@@ -14,15 +14,15 @@ use mailrook_types::Timestamp;
 use crate::{
     account_state::DirectoryState,
     error::RestoreError,
+    repository::RepositorySource,
     revocations::{AccessComparison, LiveAccess, Revocation},
     source::GroupSource,
 };
 
-/// Lists the revocations between the source's target time and the latest recovery point. Later backups
+/// Lists the revocations between the source's target time and the end of its history. Later backups
 /// that cannot be read are left out; the search for legal holds reports them.
 pub(crate) fn later_revocations(
-    source: &dyn GroupSource,
-    target_time: Timestamp,
+    source: &RepositorySource,
 ) -> Result<Vec<Revocation>, RestoreError> {
     let compare = |restored: &DirectoryState<'_>, latest: &DirectoryState<'_>| {
         let end_ms = latest.gap.as_ref().map_or(i64::MAX, |gap| gap.position.time_ms);
@@ -30,12 +30,17 @@ pub(crate) fn later_revocations(
             live: &LiveAccess::read(&|query: &MetaQuery| restored.ask(query))?,
             at_fork: Some(restored),
             at_end: latest,
-            fork_time: Some(target_time),
+            fork_time: Some(source.target_time()),
             end_time: Timestamp(end_ms),
         };
         comparison.revocations()
     };
-    let found = source.latest().and_then(|latest| {
+    // After a rollback, the latest directory lacks grants that nobody has revoked.
+    let latest = source.abandoned_at().and_then(|end| match end {
+        Some(end) => Ok(Some(Box::new(source.at(end)?) as Box<dyn GroupSource>)),
+        None => source.latest(),
+    });
+    let found = latest.and_then(|latest| {
         let Some(latest) = latest else { return Ok(Vec::new()) };
         DirectoryState::salvage(source, |restored| {
             DirectoryState::salvage(&*latest, |latest| compare(restored, latest))

@@ -172,10 +172,9 @@ impl MailWriter<'_, '_> {
             if keeps_uids {
                 mail.finish_folder(written).await?;
             }
-            match subscribes {
+            if subscribes {
                 // The mail matters more than a subscription beyond the limit.
-                true => mail.subscribe(name, true).await.or_else(ignore_refusal)?,
-                false => (),
+                mail.subscribe(name, true).await.or_else(ignore_refusal)?;
             }
             // Last, because a repeated restore takes a mailbox with its name for complete.
             if is_hidden { mail.rename_folder(opened, name).await } else { Ok(()) }

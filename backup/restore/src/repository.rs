@@ -126,6 +126,13 @@ impl RepositorySource {
         covered_end(&self.reader, end)
     }
 
+    /// Returns the end of this history, if a rollback has abandoned it since.
+    pub(crate) fn abandoned_at(&self) -> Result<Option<Timestamp>, RestoreError> {
+        let ends = self.reader.rollback_ends()?.into_iter();
+        let end_ms = ends.filter(|end_ms| *end_ms >= self.until_ms()).min();
+        end_ms.map(|end_ms| self.history_end(Timestamp(end_ms))).transpose()
+    }
+
     /// Returns a source for another target time in the same repository.
     pub fn at(&self, until: Timestamp) -> Result<RepositorySource, RestoreError> {
         RepositorySource::sharing(Rc::clone(&self.reader), Some(until))

@@ -175,6 +175,11 @@ impl AccessComparison<'_> {
                 Some(same) if same.created == password.created => {
                     has_ended_sessions |= same.version > password.version;
                 }
+                // The server refuses to remove such a password.
+                _ if password.ldap_id().is_some() && past.ldap_id() != live.ldap_id() => {
+                    let what = format!("logins of {}, which has left its LDAP entry", address());
+                    found.push(revocation(what, AdminRequest::account_enable(address(), false)));
+                }
                 successor => {
                     let what = format!("password {} of {}", password.name, address());
                     let remove = AdminRequest::password_remove(address(), password.name.clone());

@@ -103,7 +103,6 @@ pub(super) async fn running_server(
         close,
     });
     running.backups.begin_site_check().await;
-    running.backups.begin_revert_check().await;
 
     if let Some(cluster) = &store.cluster {
         let peer_services = peer_requests::services(&running, &local);

@@ -166,6 +166,8 @@ impl Server {
         let authenticator = console::authenticator(&running, &services.store.client, &logins)?;
         (running.oauth_health).start(&running.config.read(), &services, &mut jobs);
         let routers = accept::HttpRouters { https, acme };
+        // Last, so that a start which keeps failing does not keep the site deferring mail.
+        running.backups.begin_revert_check().await;
         accept::serve_mail(&running, &routers, bootstrap.mail_ports, &mut jobs);
 
         bootstrap.admin_entry.audit_to(services.recorder.audit_log());

@@ -102,10 +102,13 @@ impl RecoveryFiles {
             let changed = self.change_store(&mut store, &record);
             store.close();
             changed.map_err(|error| {
+                // Without the plan, the replicas that are not given up yet would never be merged.
+                let alternative = match record.is_superseded(ShardId::META) {
+                    true => String::new(),
+                    false => format!(", or delete {} and repeat `mailrook recover`", self.plan_path().display()),
+                };
                 RecoveryError::Failed(format!(
-                    "cannot apply the recovery: {error}. Remove the cause and start again, or \
-                     delete {} and repeat `mailrook recover`",
-                    self.plan_path().display()
+                    "cannot apply the recovery: {error}. Remove the cause and start again{alternative}"
                 ))
             })?;
         }

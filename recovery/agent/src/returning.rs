@@ -178,6 +178,8 @@ impl RecoveryAgent {
                 node.forget_former_group(*shard).map_err(RecoveryError::failed)?;
             }
             let mut outcome = run_merger(&*merger, &tables, (forks, cause), &cold, &work_dir)?;
+            // The merge has reported the accounts on groups of which this node has no tables.
+            outcome.damaged.retain(|shard| tables.contains_key(shard));
             let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
             outcome.damaged.extend(known.map(|(shard, _)| *shard));
             quarantine_damaged(&node, outcome)

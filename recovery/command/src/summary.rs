@@ -263,9 +263,9 @@ fn describe_revert(survey: &Survey<'_>, plan: &Plan) -> String {
     match source.is_some_and(|(node, _)| plan.old_copies.contains(&node)) {
         false => format!("Reverted to an earlier state, and to be brought up to date: {old}."),
         true => format!(
-            "Reverted to an earlier state, but in service since: {old}. That data stays. The other \
-             nodes add the mail, accounts and revocations that only they have, and give up their other \
-             changes."
+            "Reverted to an earlier state, but in service since: {old}. That data stays. Each other \
+             node that holds the account directory adds the mail, accounts and revocations that only it \
+             has. Its other changes are given up."
         ),
     }
 }

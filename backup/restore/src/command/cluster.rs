@@ -294,7 +294,13 @@ fn restore(
     }
     let mut revocations = Vec::new();
     if !plan.is_joining() {
-        revocations = later_revocations(source, source.target_time())?;
+        revocations = later_revocations(source)?;
+        if let Ok(Some(end)) = source.abandoned_at() {
+            context.output.warn(&format!(
+                "the site was rolled back at {}: revoke again the access that was revoked since",
+                end.rfc3339()
+            ));
+        }
     }
     if !revocations.is_empty() {
         PendingRevocations::in_store(&folder).write(&revocations).map_err(refused)?;
