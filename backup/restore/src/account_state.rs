@@ -685,7 +685,7 @@ impl<'a> AccountState<'a> {
     }
 
     /// A message's shared body, without the per-delivery header fields.
-    pub(super) fn body(&self, message: &PastMessage) -> Result<Vec<u8>, RestoreError> {
+    pub fn body(&self, message: &PastMessage) -> Result<Vec<u8>, RestoreError> {
         let chunks = self.body_chunks(message)?.ok_or_else(|| {
             RestoreError::Damaged(format!(
                 "a message body is missing from the backup ({}): run `mailrook backup verify` to \

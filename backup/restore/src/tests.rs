@@ -22,7 +22,7 @@ use mailrook_backup::{
 use mailrook_cluster::{
     DataDirImport, ImportPosition, ImportStage, ImportedEntry, Node, import_folder,
 };
-use mailrook_kv::{KeySpace, KvStore, MemoryStore, ReadView};
+use mailrook_kv::{KeySpace, KvStore, MemoryStore};
 use mailrook_mailbox::{ShardStateMachine, execute_query};
 use mailrook_store_api::{
     PreparedMessage,

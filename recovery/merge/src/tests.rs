@@ -7,8 +7,9 @@ mod cluster;
 use std::time::Duration;
 
 use mailrook_cluster::ImportPosition;
+use mailrook_cold::{ColdView, TierError};
 use mailrook_kv::{KeySpace, KvStore, KvWriteBatch, MemorySnapshot, MemoryStore};
-use mailrook_mailbox::read_outline;
+use mailrook_mailbox::{ColdPart, read_outline};
 use mailrook_recovery::{HistoryMerger, ReturnedGroup, ReturnedState};
 use mailrook_recovery_state::ForkCandidate;
 use mailrook_restore::{
@@ -33,7 +34,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{Address, ShardId, Timestamp};
 
-use self::cluster::{ONE, TestCluster, new_site};
+use self::cluster::{ONE, TestCluster, deliver_attachment, move_part, new_site};
 use crate::{
     MergeReport, TableMerger, account::AccountAtFork, differences, fork::last_position,
     legal_holds::NewLegalHolds, queue::ended_jobs, tables::Tables,
@@ -222,6 +223,27 @@ fn merge_ends_without_its_server_and_saves_all_tables_without_the_directory() {
     };
     assert!(merge(ShardId::META).is_err());
     assert_eq!(Vec::from_iter(merge(ONE).unwrap().damaged), [ONE]);
+}
+
+#[test]
+fn failing_tier_postpones_the_read_of_returned_tables() {
+    let mut cluster = TestCluster::new();
+    let a = cluster.add("a@example.test");
+    let raw = deliver_attachment(&mut cluster, &a, 1);
+    let (pack, _, value) = move_part(&mut cluster, a.shard);
+    let state = cluster.groups[&a.shard].store.snapshot();
+    let read = |fetched: Result<Vec<u8>, TierError>| {
+        let view = &ColdView { state: &state, fetch: |_: &ColdPart| fetched.clone() };
+        let end = ReturnedState { view, position: ImportPosition::default() };
+        AccountState::salvage(&Tables([(a.shard, end)].into()), (a.shard, a.id), None, |state| {
+            state.body(&state.contents()?.into_iter().flat_map(|of| of.messages).next().unwrap())
+        })
+    };
+    assert_eq!(read(Ok(value)).unwrap(), raw);
+    for failure in [TierError::NotConfigured, TierError::Missing(pack), TierError::Wrong(pack)] {
+        let error = read(Err(failure)).unwrap_err();
+        assert!(matches!(error, RestoreError::Unavailable(_)), "{error:?}");
+    }
 }
 
 #[test]

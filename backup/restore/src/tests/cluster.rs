@@ -1,6 +1,6 @@
 //! Cluster in memory that is its own backup. The tests of `recovery/merge` use it too.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::ControlFlow};
 
 use bytes::Bytes;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
@@ -8,7 +8,10 @@ use mailrook_kv::{
     KeySpace, KvStore, MemorySnapshot, MemoryStore, ReadView, ScanDirection, StateMachine,
     WriteOverlay,
 };
-use mailrook_mailbox::ShardStateMachine;
+use mailrook_mailbox::{
+    ColdCommand, PackId, PackedPart, PartKey, ShardStateMachine,
+    cold::{StoredPart, visit_parts},
+};
 use mailrook_store_api::{PreparedMessage, default_mailboxes, meta::*, shard::*};
 use mailrook_types::*;
 
@@ -283,4 +286,34 @@ pub(super) fn new_site<const N: usize>(names: [&str; N]) -> (TestCluster, [Accou
 
 pub(super) fn one_uid(uid: u32) -> UidSet {
     Uid::new(uid).into_iter().collect()
+}
+
+/// Delivers a message with an attachment of its own, and returns it.
+pub(super) fn deliver_attachment(
+    cluster: &mut TestCluster,
+    to: &AccountRecord,
+    number: u32,
+) -> Vec<u8> {
+    let lines = format!("{number:020}\r\n").repeat(300);
+    let raw = format!("Subject: a\r\nContent-Transfer-Encoding: base64\r\n\r\n{lines}");
+    let message = PreparedMessage::new(raw.as_bytes()).unwrap();
+    cluster.deliver_chunks(to, &message, message.chunks().to_vec());
+    raw.into_bytes()
+}
+
+/// Moves the shard's only local part into a new pack. Returns the pack, and the part's key and value.
+pub(super) fn move_part(cluster: &mut TestCluster, shard: ShardId) -> (PackId, Vec<u8>, Vec<u8>) {
+    let (state, mut local) = (cluster.groups[&shard].store.snapshot(), Vec::<StoredPart>::new());
+    visit_parts(&state, &[], &mut |part| {
+        local.extend(part.location.is_none().then_some(part));
+        ControlFlow::Continue(())
+    })
+    .unwrap();
+    let [part] = local[..] else { panic!("{local:?}") };
+    let pack = PackId { cluster: 1, shard, number: cluster.time_ms.cast_unsigned() };
+    let (digest, written_ms, key) = (part.digest, part.written_ms.unwrap(), PartKey([7; 32]));
+    let parts = vec![PackedPart { digest, written_ms, from: None, offset: 0, key }];
+    cluster.shard(shard, &ShardCommand::Cold(ColdCommand::Begin(pack)));
+    cluster.shard(shard, &ShardCommand::Cold(ColdCommand::Commit { pack, len: 5_000, parts }));
+    (pack, part.key(), state.get(KeySpace::Body, &part.key()).unwrap().unwrap())
 }

@@ -1,41 +1,12 @@
-//! Restores, merges and repairs of mail whose attachments are in the cold tier.
+//! Restores and repairs of mail whose attachments are in the cold tier.
 
-use std::ops::ControlFlow;
-
-use mailrook_cold::{ColdView, TierError};
 use mailrook_kv::KvWriteBatch;
-use mailrook_mailbox::{
-    ColdCommand, ColdPart, PackId, PackedPart, PartKey, check_invariants,
-    cold::{StoredPart, packs, visit_parts},
+use mailrook_mailbox::{ColdCommand, check_invariants, cold::packs};
+
+use super::{
+    cluster::{deliver_attachment, move_part},
+    *,
 };
-
-use super::*;
-
-/// Delivers a message with an attachment of its own, and returns it.
-fn deliver(cluster: &mut TestCluster, to: &AccountRecord, number: u32) -> Vec<u8> {
-    let lines = format!("{number:020}\r\n").repeat(300);
-    let raw = format!("Subject: a\r\nContent-Transfer-Encoding: base64\r\n\r\n{lines}");
-    let message = PreparedMessage::new(raw.as_bytes()).unwrap();
-    cluster.deliver_chunks(to, &message, message.chunks().to_vec());
-    raw.into_bytes()
-}
-
-/// Moves the shard's only local part into a new pack. Returns the pack, and the part's key and value.
-fn move_part(cluster: &mut TestCluster, shard: ShardId) -> (PackId, Vec<u8>, Vec<u8>) {
-    let (state, mut local) = (cluster.groups[&shard].store.snapshot(), Vec::<StoredPart>::new());
-    visit_parts(&state, &[], &mut |part| {
-        local.extend(part.location.is_none().then_some(part));
-        ControlFlow::Continue(())
-    })
-    .unwrap();
-    let [part] = local[..] else { panic!("{local:?}") };
-    let pack = PackId { cluster: 1, shard, number: cluster.time_ms.cast_unsigned() };
-    let (digest, written_ms, key) = (part.digest, part.written_ms.unwrap(), PartKey([7; 32]));
-    let parts = vec![PackedPart { digest, written_ms, from: None, offset: 0, key }];
-    cluster.shard(shard, &ShardCommand::Cold(ColdCommand::Begin(pack)));
-    cluster.shard(shard, &ShardCommand::Cold(ColdCommand::Commit { pack, len: 5_000, parts }));
-    (pack, part.key(), state.get(KeySpace::Body, &part.key()).unwrap().unwrap())
-}
 
 fn bodies(state: &AccountState<'_>) -> Result<Vec<Vec<u8>>, RestoreError> {
     let messages = state.contents()?.into_iter().flat_map(|of| of.messages);
@@ -46,7 +17,7 @@ fn bodies(state: &AccountState<'_>) -> Result<Vec<Vec<u8>>, RestoreError> {
 fn restore_takes_cold_parts_from_the_backup_and_knows_no_pack() {
     let mut cluster = TestCluster::new();
     let a = cluster.add("a@example.test");
-    let mut sent = vec![deliver(&mut cluster, &a, 1)];
+    let mut sent = vec![deliver_attachment(&mut cluster, &a, 1)];
     let (first_pack, key, value) = move_part(&mut cluster, a.shard);
     cluster.back_up();
     // A snapshot has the values of its cold parts.
@@ -57,12 +28,12 @@ fn restore_takes_cold_parts_from_the_backup_and_knows_no_pack() {
     batch.put(KeySpace::Body, key, value);
     snapshot.write(batch).unwrap();
     cluster.groups.get_mut(&a.shard).unwrap().backup.0 = snapshot.snapshot();
-    sent.push(deliver(&mut cluster, &a, 2));
+    sent.push(deliver_attachment(&mut cluster, &a, 2));
     move_part(&mut cluster, a.shard);
     let target_time = Timestamp(cluster.time_ms);
     let lose = ColdCommand::SetLost { pack: first_pack, is_lost: true };
     cluster.shard(a.shard, &ShardCommand::Cold(lose));
-    sent.push(deliver(&mut cluster, &a, 3));
+    sent.push(deliver_attachment(&mut cluster, &a, 3));
     move_part(&mut cluster, a.shard);
     let (dir, identity) = (tempfile::tempdir().unwrap(), Identity::generate().unwrap());
     let target = BackupTarget::Folder(dir.path().join("backup"));
@@ -86,28 +57,10 @@ fn restore_takes_cold_parts_from_the_backup_and_knows_no_pack() {
 }
 
 #[test]
-fn failing_tier_postpones_the_read_of_returned_tables() {
-    let mut cluster = TestCluster::new();
-    let a = cluster.add("a@example.test");
-    let raw = deliver(&mut cluster, &a, 1);
-    let (pack, _, value) = move_part(&mut cluster, a.shard);
-    let state = cluster.groups[&a.shard].store.snapshot();
-    let read = |fetched: Result<Vec<u8>, TierError>| {
-        let view = ColdView { state: &state, fetch: |_: &ColdPart| fetched.clone() };
-        bodies(&AccountState::of_view(&view, a.id))
-    };
-    assert_eq!(read(Ok(value)).unwrap(), [raw]);
-    for failure in [TierError::NotConfigured, TierError::Missing(pack), TierError::Wrong(pack)] {
-        let error = read(Err(failure)).unwrap_err();
-        assert!(matches!(error, RestoreError::Unavailable(_)), "{error:?}");
-    }
-}
-
-#[test]
 fn check_of_a_cold_body_reports_only_a_lost_pack() {
     let mut cluster = TestCluster::new();
     let a = cluster.add("a@example.test");
-    let hash = PreparedMessage::new(&deliver(&mut cluster, &a, 1)).unwrap().hash();
+    let hash = PreparedMessage::new(&deliver_attachment(&mut cluster, &a, 1)).unwrap().hash();
     let (pack, ..) = move_part(&mut cluster, a.shard);
     for is_lost in [false, true] {
         cluster.shard(a.shard, &ShardCommand::Cold(ColdCommand::SetLost { pack, is_lost }));
