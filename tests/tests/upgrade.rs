@@ -246,6 +246,68 @@ fn recover_works_beside_the_previous_release() {
 }
 
 #[test]
+#[ignore = "needs --long"]
+fn former_primary_of_the_previous_release_is_merged_after_the_upgrade() {
+    let mut cluster = start_cluster(PREVIOUS, 2, 1);
+    let primary = cluster.member(0).name();
+    cluster.member(0).ask(&["cluster", "set", "--primary", &primary, "--yes"], "").unwrap();
+    send(&cluster, 0, "before").unwrap();
+    wait_for_status(&cluster, 0, "(lag in Raft log entries: 0)");
+    cluster.kill9(1).unwrap();
+    wait_for_status(&cluster, 0, "is alone");
+    send(&cluster, 0, "old side").unwrap();
+    cluster.kill9(0).unwrap();
+    cluster.start_node(1).unwrap();
+    wait_for_status(&cluster, 1, "serves nothing");
+    cluster.member(1).ask(&["recover", "--yes", "--lost", &primary], "").unwrap();
+    cluster.wait_until_ready(1).unwrap();
+    send(&cluster, 1, "new side").unwrap();
+
+    for number in [1, 0] {
+        cluster.restart_as(number, &mailrook_bin().unwrap()).unwrap();
+        cluster.wait_until_ready(number).unwrap();
+    }
+    wait_for_status(&cluster, 1, "(lag in Raft log entries: 0)");
+    assert_eq!(subjects(&cluster, 1), ["before", "new side", "old side"]);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn abandoned_history_of_the_previous_release_is_merged_after_the_upgrade() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let (repository, key, snapshot) = (path("backup"), path("backup.key"), path("snapshot"));
+    let mut site = start_release(PREVIOUS, 1);
+    let public = &site.json_at(0, &["backup", "key", &key]).unwrap()["public_key"];
+    site.restart_with(&format!("[backup]\nto = {repository:?}\nrecipients = [{public}]\n"))
+        .unwrap();
+    let config = site.json_at(0, &["config", "show"]).unwrap();
+    let store = format!("{}/store", config["data_dir"].as_str().unwrap());
+    let mut bodies = deliver(&site, "before").to_vec();
+    run(&site, &["backup", "create"]);
+    site.kill_node(0).unwrap();
+    let copied = std::process::Command::new("cp").args(["-a", &store, &snapshot]).status();
+    assert!(copied.unwrap().success());
+    site.restart_with("").unwrap();
+    bodies.extend(deliver(&site, "abandoned"));
+    run(&site, &["backup", "create"]);
+    site.kill_node(0).unwrap();
+    std::fs::remove_dir_all(&store).unwrap();
+    std::fs::rename(&snapshot, &store).unwrap();
+    site.restart_with("").unwrap();
+    let is_unmerged = |site: &Node| {
+        let status = site.command(&["status", "--json"]).unwrap().stdout;
+        String::from_utf8_lossy(&status).contains("is still in the backup")
+    };
+    wait_until(Duration::from_secs(180), "the new timeline", || is_unmerged(&site)).unwrap();
+
+    site.restart_as(&mailrook_bin().unwrap()).unwrap();
+    run(&site, &["recover", "--yes", "--key", &key]);
+    assert_inbox(&site, &bodies);
+    wait_until(Duration::from_secs(60), "the end of the fork", || !is_unmerged(&site)).unwrap();
+}
+
+#[test]
 fn single_server_keeps_its_level_and_delay_until_cluster_upgrade() {
     const LEVEL_MAX: &str = "MAILROOK_FEATURE_LEVEL_MAX";
     let mut site = Node::start_with(NodeOptions {
