@@ -248,9 +248,12 @@ fn recover_works_beside_the_previous_release() {
 #[test]
 #[ignore = "needs --long"]
 fn former_primary_of_the_previous_release_is_merged_after_the_upgrade() {
-    let mut cluster = start_cluster(PREVIOUS, 2, 1);
+    let mut cluster = start_cluster(PREVIOUS, 1, 1);
+    cluster.add_node().unwrap();
     let primary = cluster.member(0).name();
-    cluster.member(0).ask(&["cluster", "set", "--primary", &primary, "--yes"], "").unwrap();
+    let set = ["cluster", "set", "--primary", &primary, "--yes"];
+    let is_set = || cluster.member(0).ask(&set, "").is_ok();
+    wait_until(Duration::from_secs(60), "the choice of a primary", is_set).unwrap();
     send(&cluster, 0, "before").unwrap();
     wait_for_status(&cluster, 0, "(lag in Raft log entries: 0)");
     cluster.kill9(1).unwrap();
