@@ -142,7 +142,7 @@ impl AccountMail {
 
     /// Returns, for each origin, the UID under which its message was added to the folder, even if it
     /// has been expunged since. `None` if it was never added, or kept its own UID other than with
-    /// [`UidChoice::Once`](crate::UidChoice::Once).
+    /// [`UidChoice::Once`].
     pub async fn find_origins(
         &self,
         folder: &Folder,
