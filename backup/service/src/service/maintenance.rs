@@ -38,8 +38,14 @@ const REPAIR_EVERY: Duration = Duration::from_secs(10 * 60);
 /// Retry delay after a failed prune.
 const PRUNE_RETRY: Duration = Duration::from_secs(10 * 60);
 
-/// Retry delay after a failed verification, unless a snapshot is taken first.
+/// Retry delay after a verification has found damage, unless a snapshot is taken first.
 const VERIFY_RETRY: Duration = Duration::from_secs(24 * 3_600);
+
+/// Shortest retry delay after a verification that could not be completed.
+const VERIFY_RETRY_MIN: Duration = Duration::from_secs(60);
+
+/// Ratio of that delay to the time spent, so that a failing repository is not read constantly.
+const VERIFY_PAUSE_FACTOR: u32 = 10;
 
 /// Retry delay after a task has panicked.
 const PANIC_RETRY: Duration = Duration::from_secs(10 * 60);
@@ -71,6 +77,11 @@ impl Task {
         let may = !self.is_running && self.not_before.is_none_or(|at| at <= Instant::now());
         self.is_running |= may;
         may
+    }
+
+    /// Like [`Task::try_begin`], if the task is due, or has a problem that only a new run can clear.
+    fn try_begin_if(&mut self, is_due: bool) -> bool {
+        (is_due || self.problem.is_some()) && self.try_begin()
     }
 
     fn end(&mut self, problem: Option<String>, pause: Duration) {
@@ -142,7 +153,7 @@ impl BackupService {
         let is_old = |ms| Timestamp::now().distance(Timestamp(ms)) >= every;
         if every.is_zero() {
             state.verify.problem = None;
-        } else if records.verified_ms.is_none_or(is_old) && state.verify.try_begin() {
+        } else if state.verify.try_begin_if(records.verified_ms.is_none_or(is_old)) {
             let (service, job) = (Arc::clone(&service), job.clone());
             tokio::spawn(async move {
                 let (state, work) = (&service.maintenance, service.verify(job));
@@ -229,7 +240,7 @@ impl BackupService {
 
     async fn verify(&self, job: BackupJob) {
         let last_id = || self.records.lock().last.as_ref().map(|last| last.id.clone());
-        let before = last_id();
+        let (before, begun) = (last_id(), Instant::now());
         let (ended, end) = oneshot::channel();
         // Use a dedicated thread, because its priority cannot be raised again.
         let thread = std::thread::Builder::new().name("backup-verify".to_owned());
@@ -254,7 +265,12 @@ impl BackupService {
             Err(error) => {
                 let problems = error.to_string();
                 warn!(problems, "the backups are damaged or could not be read");
-                let pause = if has_new_snapshot { ARCHIVE_EVERY } else { VERIFY_RETRY };
+                let pause = match error {
+                    _ if has_new_snapshot => ARCHIVE_EVERY,
+                    TaskError::Damaged(_) => VERIFY_RETRY,
+                    _ => (begun.elapsed() * VERIFY_PAUSE_FACTOR)
+                        .clamp(VERIFY_RETRY_MIN, VERIFY_RETRY),
+                };
                 state.verify.end(Some(problems), pause);
                 // The check will find the recorded damage and trigger a repair.
                 state.check.not_before = None;
@@ -291,6 +307,14 @@ mod tests {
         assert!(!state.check.try_begin());
         state.note_snapshot_made();
         assert!(state.check.try_begin());
+    }
+
+    #[test]
+    fn verification_is_repeated_if_its_record_was_written_without_a_reply() {
+        let mut verify = Task::default();
+        assert!(!verify.try_begin_if(false));
+        verify.end(Some("the mail store is unavailable".to_owned()), Duration::ZERO);
+        assert!(verify.try_begin_if(false));
     }
 
     #[test]
