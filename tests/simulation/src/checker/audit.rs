@@ -203,6 +203,9 @@ fn confirm_mail(ledger: &mut Ledger, account: AccountId, listing: &Listing, rece
         let message = &mut ledger.messages[id.0];
         message.is_in_two_folders = places.len() > 1;
         message.is_undeleted &= places.is_empty();
+        // The site may have lost an EXPUNGE, but not the STORE before it.
+        let was_deleted = possible.iter().any(|it| matches!(it.0, Place::Kept(_)));
+        message.may_be_marked_deleted |= was_deleted && !places.is_empty();
         if places.is_empty() {
             places.extend(
                 possible.iter().map(|it| it.0).filter(|it| !matches!(it, Place::Folder(_))),
