@@ -55,4 +55,5 @@ pub use cached_directory::CachedDirectory;
 pub use client::{StoreClient, StoreClientOptions, state_machine_factory};
 pub use group_routes::{KnownPeers, LocalReplicas, StoreClientDependencies};
 pub use shard_client::{ShardCalls, ShardClient};
+pub use unrecorded_moves::request_repair_move;
 pub use upload::new_upload_id;

@@ -7,14 +7,35 @@
 use std::time::Duration;
 
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
-use mailrook_meta::{AccountMove, AccountMoveState, meta_command, meta_query};
-use mailrook_store_api::{DirectoryCalls, StoreError};
+use mailrook_meta::{AccountCopyProgress, AccountMove, meta_command, meta_query};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_types::{AccountId, ShardId};
 
 use crate::StoreClient;
 
 /// Timeout of the search for an account.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Requests a move of an account that is out of service, or takes the one that has begun. The mover
+/// runs it at once, even while moves are paused.
+///
+/// # Errors
+/// Fails if the directory is unavailable, or has too many moves.
+pub async fn request_repair_move(
+    directory: &dyn AccountDirectory,
+    account: AccountId,
+    to: ShardId,
+) -> Result<(), StoreError> {
+    let moves = directory.write(meta_command::move_accounts(vec![account], to)).await?;
+    for of in moves.map_err(|refusal| StoreError::Unavailable(refusal.to_string()))? {
+        let progress = AccountCopyProgress { may_be_fenced: true, ..of.copy_progress };
+        // It is refused if a mover has just claimed the move.
+        drop(
+            directory.write(meta_command::save_copy_progress(of.id, of.takeover, progress)).await?,
+        );
+    }
+    Ok(())
+}
 
 impl StoreClient {
     /// Requests a move that repairs the account, if `shard` should serve it and no move explains why
@@ -70,8 +91,7 @@ impl StoreClient {
         let Some(to) = self.likely_shard(account, shard).await? else {
             return Ok(None);
         };
-        let outcome = self.write(meta_command::move_accounts(vec![account], to)).await?;
-        outcome.map_err(|refusal| StoreError::Unavailable(refusal.to_string()))?;
+        request_repair_move(self, account, to).await?;
         Ok(Some(to))
     }
 
@@ -131,8 +151,5 @@ impl StoreClient {
 
 /// True if the move may keep the account offline on its shard, or will soon check that shard.
 fn is_under_way(of: Option<&AccountMove>) -> bool {
-    of.is_some_and(|of| match of.state {
-        AccountMoveState::Moved => !of.copy_progress.is_open_at_target,
-        _ => !of.state.is_over(),
-    })
+    of.is_some_and(AccountMove::may_block_account)
 }

@@ -65,6 +65,20 @@ pub struct AccountMove {
     pub doubtful: bool,
 }
 
+impl AccountMove {
+    /// True if the account may be unavailable until a mover continues. No pause stops such a move.
+    pub fn may_block_account(&self) -> bool {
+        match self.state {
+            AccountMoveState::Waiting | AccountMoveState::Copying => {
+                self.copy_progress.may_be_fenced
+            }
+            AccountMoveState::Moved => !self.copy_progress.is_open_at_target,
+            AccountMoveState::Abandoned(_) => true,
+            AccountMoveState::Done | AccountMoveState::Failed(_) => false,
+        }
+    }
+}
+
 /// Progress of a move, as reported by its mover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountCopyProgress {

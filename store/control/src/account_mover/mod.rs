@@ -33,16 +33,6 @@ pub struct AccountMover {
     pub throttle: Arc<AccountMoveThrottle>,
 }
 
-/// True if the account may be unavailable until a mover resumes the move.
-pub(crate) fn is_urgent(account_move: &AccountMove) -> bool {
-    match account_move.state {
-        AccountMoveState::Copying => account_move.copy_progress.may_be_fenced,
-        AccountMoveState::Moved => !account_move.copy_progress.is_open_at_target,
-        AccountMoveState::Abandoned(_) => true,
-        _ => false,
-    }
-}
-
 /// Maximum number of urgent moves that are resumed concurrently. There are none in normal
 /// operation, and a few after a controller failure.
 const URGENT_MAX: usize = 32;
@@ -75,7 +65,7 @@ impl AccountMover {
                 if waits || under_way.contains(&account_move.id) {
                     continue;
                 }
-                if is_urgent(&account_move) {
+                if account_move.may_block_account() {
                     urgent.push(account_move);
                 } else if due.len() < limit
                     && !resting.contains(&account_move.id)

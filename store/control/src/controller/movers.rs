@@ -17,7 +17,7 @@ use super::{
     move_limits::{MoveLeaders, has_room},
 };
 use crate::{
-    account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION, is_urgent},
+    account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION},
     cluster_state::ClusterState,
     slot_mover::{SLOTS_PER_MOVE, SlotMover},
 };
@@ -114,7 +114,7 @@ impl Movers {
         let led: BTreeMap<_, _> = led.map(|group| (group.shard, group.leader)).collect();
         for account_move in due {
             let leaders = [account_move.from, account_move.to].map(|shard| *led.get(&shard)?);
-            if !is_urgent(&account_move) && !has_room(&self.moves_in_flight, leaders) {
+            if !account_move.may_block_account() && !has_room(&self.moves_in_flight, leaders) {
                 continue;
             }
             self.moves_in_flight.insert(account_move.id, leaders);

@@ -10,9 +10,9 @@ use mailrook_mailbox::{
     AccountMoveCommand, AccountMoveProgress, AccountMoveReply, AccountMoveStage, AccountMoveStep,
     MoveFencingToken, account_move_step, shard_command, shard_query,
 };
-use mailrook_meta::{meta_command, meta_query};
-use mailrook_store_api::{DirectoryCalls, StoreError};
-use mailrook_store_client::ShardCalls;
+use mailrook_meta::meta_query;
+use mailrook_store_api::DirectoryCalls;
+use mailrook_store_client::{ShardCalls, request_repair_move};
 use mailrook_types::ShardId;
 
 use super::{ActiveMove, MoveInterruption, ignore_refusal};
@@ -186,11 +186,7 @@ impl ActiveMove<'_> {
         if self.mover.directory.account_by_id(self.account()).await?.is_none() {
             return Ok(());
         }
-        let request = meta_command::move_accounts(vec![self.account()], to);
-        match self.mover.directory.write(request).await? {
-            Ok(_) => Ok(()),
-            Err(refusal) => Err(StoreError::Unavailable(refusal.to_string()).into()),
-        }
+        Ok(request_repair_move(&*self.mover.directory, self.account(), to).await?)
     }
 
     /// True if the shard serves the account.

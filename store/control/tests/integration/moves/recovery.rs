@@ -15,7 +15,7 @@ use mailrook_meta::{
     MetaStateMachine, NewAccount, answer_query, meta_command, meta_query,
 };
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, Mailstore, StoreError, StoreFuture};
-use mailrook_store_client::ShardClient;
+use mailrook_store_client::{ShardClient, request_repair_move};
 use mailrook_types::{AccountId, Address, Domain, OperationId, ShardId, StoreClientId, Timestamp};
 use parking_lot::Mutex;
 
@@ -219,8 +219,10 @@ async fn account_is_served_after_a_recovery_at_any_positions() {
         let had_move = !due(&mover).await.is_empty();
         finish_moves(&mover, &case).await;
         if !had_move && site.served_inbox(account).await.is_none() {
-            // A store client makes this request.
-            site.request_move(account).await;
+            // A store client makes this request, which no pause may stop.
+            let to = ShardId(3 - site.shard_of(account).await.0);
+            mover.throttle.set_paused(true);
+            request_repair_move(&*site, account, to).await.unwrap();
             finish_moves(&mover, &case).await;
         }
         let Some(served) = site.served_inbox(account).await else {
@@ -303,6 +305,7 @@ async fn client_requests_the_repair_of_an_account_that_its_new_shard_lacks() {
     }
     assert_eq!(due(&mover).await, []);
 
+    mover.throttle.set_paused(true);
     let impatient = cluster.impatient();
     let store: &dyn Mailstore = &impatient;
     let missing = store.status(account, inbox()).await;
