@@ -22,8 +22,8 @@ pub(super) fn without_consequences_of_split(
 /// Advice for a starting primary that waits for `standby`.
 pub fn awaited_standby_advice(standby: &str) -> String {
     format!(
-        "Start {standby}, or repair the network. Only if it is down and has not taken over, run \
-         `mailrook recover --lost {standby}` here to go on alone."
+        "Start {standby}, or repair the network. To go on alone, make sure that it is switched off, \
+         and run `mailrook recover --lost {standby}` here."
     )
 }
 
@@ -34,7 +34,11 @@ pub(super) fn judge_absent_partner(notes: &mut FindingsBuilder, view: &LocalClus
         return false;
     };
     let (name, link) = (&partner.name, partner.in_words());
-    let is_standby = view.copies.iter().any(|replica| replica.voters.contains(name));
+    // A node that has returned has no directory until it has caught up.
+    let has_directory =
+        view.copies.iter().any(|replica| replica.shard == 0 && !replica.voters.is_empty());
+    let is_standby =
+        !has_directory || view.copies.iter().any(|replica| replica.voters.contains(name));
     match view.awaits_standby {
         true => notes.add(
             Severity::Broken,

@@ -170,8 +170,9 @@ impl Timelines<'_> {
             read => read.map(Option::unwrap_or_default),
         };
         let files = || self.log.files_of(timeline);
+        let first_entries = read(files().next())?;
         let mut fork = Fork {
-            shared: last_shared(&read(files().next())?, parent),
+            shared: last_shared(&first_entries, parent),
             begin_ms: parent.time_ms.saturating_add(1),
         };
         let Some(shared) = fork.shared else {
@@ -182,6 +183,12 @@ impl Timelines<'_> {
             true => parent.time_ms.max(shared.time_ms),
             false => parent.time_ms,
         };
+        // So can those of a reverted replica that is behind it. The recovery's first command has their time.
+        let own = first_entries.iter().filter(|entry| entry.term == first_term(timeline));
+        let skip = own.take(2).find(|entry| !entry.command.is_empty());
+        let stale_ms = skip
+            .filter(|_| shared.index < parent.index)
+            .map_or(stale_ms, |skip| skip.time_ms.max(stale_ms));
         let is_later = |at: &GroupPosition| at.timeline() == timeline && at.time_ms > stale_ms;
         let later = self.positions().filter(is_later);
         match later.min_by_key(|at| at.time_ms) {

@@ -174,7 +174,7 @@ impl<'a> DirectoryState<'a> {
         let position = self.source.and_then(|of| of.position(ShardId::META).ok());
         let was_recovered = position.is_some_and(|position| timeline_of(position.term) > 0);
         if was_recovered && removed.first().is_none_or(|of| of.removed.is_none()) {
-            advice += ". If `cluster recover` lost the account, use the end of the abandoned \
+            advice += ". If a recovery lost the account, use the end of the abandoned \
                        timeline instead: see `mailrook backup list`";
         }
         RestoreError::Failed(format!("there was no account {address} {target_time}: {advice}"))

@@ -58,7 +58,7 @@ pub async fn compare_on_leader(
     let log = LeaderLog {
         timeline: timeline_of(status.term),
         last_index: status.last_index.max(status.applied_index),
-        is_only_replica: status.voters.len() == 1 && status.learners.is_empty(),
+        is_sole_voter: status.voters.len() == 1,
         read_after: move |after| Ok(node.export_log(shard, after, 1)?),
     };
     spawn_blocking(move || log.compare(end)).await?
@@ -68,7 +68,7 @@ pub async fn compare_on_leader(
 struct LeaderLog<F: Fn(u64) -> Result<CommittedEntries, TaskError>> {
     timeline: u64,
     last_index: u64,
-    is_only_replica: bool,
+    is_sole_voter: bool,
     read_after: F,
 }
 
@@ -87,7 +87,7 @@ impl<F: Fn(u64) -> Result<CommittedEntries, TaskError>> LeaderLog<F> {
             return Ok(Continuity::Continuous);
         };
         let is_superseded =
-            lacks_recovery(self.timeline, position.timeline()) && !self.is_only_replica;
+            lacks_recovery(self.timeline, position.timeline()) && !self.is_sole_voter;
         Ok(match position.timeline().cmp(&self.timeline) {
             // Restores can tell timelines apart.
             Ordering::Less => Continuity::Continuous,
@@ -137,7 +137,7 @@ mod tests {
         LeaderLog {
             timeline: timeline_of(TERM),
             last_index: 21,
-            is_only_replica: false,
+            is_sole_voter: false,
             read_after: move |after: u64| {
                 Ok(match after {
                     ..10 => CommittedEntries::Purged { last_index: 10 },
@@ -189,7 +189,7 @@ mod tests {
         let [earlier, later] = [TERM - TIMELINE, TERM + TIMELINE].map(|term| archived(99, term, 0));
         assert_eq!(log.compare(earlier).unwrap(), Continuous);
         assert_eq!(log.compare(later).unwrap(), Superseded);
-        log.is_only_replica = true;
+        log.is_sole_voter = true;
         assert_eq!(log.compare(later).unwrap(), Diverged);
     }
 }

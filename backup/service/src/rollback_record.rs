@@ -50,7 +50,7 @@ pub enum RollbackStage {
     Detected,
     /// The new timeline began at this time, in Unix milliseconds.
     Resumed(i64),
-    /// Another copy of the cluster uses the repository. This stage is final.
+    /// Another copy of the cluster uses the repository. Only `recover --keep` ends this stage.
     Cloned,
 }
 
@@ -118,6 +118,18 @@ mod tests {
         let skipped = RollbackRecord { is_skip_complete: true, ..skipping.clone() };
         skipping.replace(&store, "a", &skipped).await.unwrap();
         assert!(!Fork::awaits_skip(&store).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn kept_node_of_a_pair_is_no_clone() {
+        let (store, absent) = (MemoryCluster::new(), RollbackRecord::default());
+        let cloned = RollbackRecord { stage: RollbackStage::Cloned, skips: 3, ..absent.clone() };
+        absent.replace(&store, "a", &cloned).await.unwrap();
+        mailrook_recovery_state::unmark_clone(&store).await.unwrap();
+        assert_eq!(
+            RollbackRecord::read(&store, "a").await.unwrap(),
+            RollbackRecord { skips: 3, ..absent }
+        );
     }
 
     #[tokio::test]

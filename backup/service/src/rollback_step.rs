@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use futures::future::try_join_all;
 use mailrook_backup::{first_term, follows_rollback, timeline_of};
 use mailrook_cluster::Node;
 use mailrook_kv::{KvError, ReadView};
@@ -76,10 +77,9 @@ impl RollbackStep {
                 group.propose(skip.into()).await?;
             }
             RollbackStep::Skip { skips, since_ms } => {
-                for _ in count..skips {
-                    let skip = ShardCommand::SkipNumbers.encode();
-                    group.propose(skip.into()).await?;
-                }
+                // All at once: mail that came between two skips could get the other history's numbers.
+                let skip = |_| group.propose(ShardCommand::SkipNumbers.encode().into());
+                try_join_all((count..skips).map(skip)).await?;
                 let mailboxes = find_mailboxes(node, shard, since_ms).await?;
                 info!(%shard, mailboxes = mailboxes.len(), "skipped UIDs after a rollback; renewing UIDVALIDITY where needed");
                 unrenewed = renew(node, shard, mailboxes).await?;

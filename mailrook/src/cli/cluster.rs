@@ -7,7 +7,7 @@ use mailrook_config::Config;
 use mailrook_control::FEATURE_LEVELS;
 use mailrook_formation::{FormationError, SetupOutcome};
 use mailrook_net::privileges::{self as privileges, UnixIdentity};
-use mailrook_recover::stopped_node::{self, RecoverArguments};
+
 use mailrook_setup::read_token;
 use serde_json::json;
 
@@ -37,16 +37,6 @@ pub enum ClusterCommand {
     /// Commands handled by a running server.
     #[command(flatten)]
     Running(admin_cli::ClusterCommand),
-    /// Recover shards that have permanently lost their quorum, using only the replicas on this
-    /// machine
-    #[command(
-        after_help = "Examples:\n  mailrook cluster recover                         list the local replicas; \
-         changes nothing\n  mailrook cluster recover --shards 3,5\n  mailrook cluster recover \
-         --all\n\nThe manual step behind `mailrook recover`, which you should prefer. The server must be stopped. \
-         THIS MAY LOSE MAIL:\neverything acknowledged after the local replica's last entry. See \
-         docs/reference/manual-recovery.md."
-    )]
-    Recover(RecoverArguments),
 }
 
 /// Commands for the cluster's nodes.
@@ -79,9 +69,6 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
         ClusterCommand::Init { if_missing } => init(context, if_missing),
         ClusterCommand::Secret(arguments) => cluster_secret::run(arguments, context),
         ClusterCommand::Running(command) => admin_cli::run_cluster(command, context),
-        ClusterCommand::Recover(arguments) => {
-            stopped_node::run(&arguments, context, &prepare(context)?)
-        }
     }
 }
 
@@ -95,7 +82,7 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
 
 /// Reads the configuration of a cluster member, and creates the data directory for the server's
 /// user.
-pub(super) fn prepare(context: &Context) -> Result<Config, CliError> {
+fn prepare(context: &Context) -> Result<Config, CliError> {
     let config = context.config()?;
     if config.cluster.listen.is_empty() {
         let text = format!(

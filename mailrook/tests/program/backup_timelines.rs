@@ -128,16 +128,14 @@ impl Site {
             self.machines.nodes[*at].kill();
         }
         let failed = Utc::now();
-        let printed = self.node().done(&["cluster", "recover", "--all", "--yes-lose-mail"]);
-        assert!(printed.contains("The backup holds newer mail"), "{printed}");
-        assert!(printed.contains("mailrook recover --key backup.key"), "{printed}");
         self.machines.nodes[survivor].serve();
+        // The survivor may have stopped before it heard of a removal.
+        let lost = Vec::from_iter((0..self.used).filter(|at| *at != survivor).map(name)).join(",");
+        self.node().retry(&["recover", "--lost", &lost, "--yes"]);
+        self.node().until_status("mailrook recover --key backup.key");
         self.append();
         self.snapshot();
 
-        for at in dead {
-            self.node().retry(&["node", "replace", &name(at), "--yes"]);
-        }
         self.grow();
         self.until_replicated();
         self.restore_lost(kept, failed);

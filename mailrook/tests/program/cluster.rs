@@ -388,12 +388,7 @@ fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
     })
     .unwrap();
     assert_ne!(nodes[0].run(&["domain", "add", "late.test"]).0, 0);
-    // As a last resort, the copy can be recovered, but only as a whole.
     nodes[0].kill();
-    let said = nodes[0].refused(&["cluster", "recover", "--shards", "1"]);
-    assert!(said.contains("old copy"), "{said}");
-    nodes[0].done(&["cluster", "recover", "--all", "--yes-lose-mail"]);
-    assert!(!data.join("cluster/old-copy").exists());
     // With its latest data it continues.
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&newer, &data).unwrap();

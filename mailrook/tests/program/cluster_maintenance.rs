@@ -14,10 +14,7 @@ use mailrook_test_wait::wait_until;
 use mailrook_types::feature::{LEVEL_FLOOR, LEVEL_HIGHEST};
 use serde_json::Value;
 
-use crate::{
-    by_hand::{Machines, Node, TIMEOUT, name},
-    harness::Session,
-};
+use crate::by_hand::{Machines, Node, TIMEOUT, name};
 
 fn state_of(asked: &Node, name: &str) -> Result<String, String> {
     let nodes = asked.json(&["node", "list", "--json"])?;
@@ -333,84 +330,6 @@ fn slots_move_to_added_shards_despite_a_crash() {
     })
     .unwrap();
     node.done(&["cluster", "verify"]);
-}
-
-const USER: &str = "someone@example.test";
-const PASSWORD: &str = "correct horse battery";
-
-/// UID of the next message in the user's INBOX.
-fn uid_next(node: &Node) -> u64 {
-    let (mut imap, _) = Session::open(node.port("imap"));
-    let login = imap.tagged("a", &format!("LOGIN {USER} \"{PASSWORD}\""));
-    assert!(login.contains("a OK"), "{login}");
-    let status = imap.tagged("b", "STATUS INBOX (UIDNEXT)");
-    let number = status.split_once("UIDNEXT ").unwrap().1.split_once(')');
-    number.unwrap().0.parse().unwrap()
-}
-
-#[test]
-#[ignore = "needs --system"]
-fn cluster_recover_restores_lost_quorum_from_one_replica() {
-    let mut machines = Machines::new(5);
-    machines.start(3);
-    let nodes = &mut machines.nodes;
-    nodes[0].done(&["domain", "add", "example.test"]);
-    let add = ["account", "add", USER, "--password-stdin"];
-    let (code, printed, said) = nodes[0].run_typing(&add, PASSWORD);
-    assert_eq!(code, 0, "{printed}{said}");
-    let uid_before = uid_next(&nodes[1]);
-    let said = nodes[1].refused(&["cluster", "recover"]);
-    assert!(said.contains("in use by another process"), "{said}");
-    nodes[0].kill();
-    nodes[2].kill();
-    nodes[1].stop();
-
-    let shown = nodes[1].json(&["cluster", "recover", "--json"]).unwrap();
-    let copies = shown["replicas"].as_array().unwrap();
-    assert_eq!(copies.len(), 3, "{shown}");
-    assert_eq!(copies[0]["others"].as_array().unwrap().len(), 2);
-    assert!(copies[0]["log_time"].as_str().unwrap().starts_with("20"));
-    // A wrong confirmation changes nothing.
-    let (code, printed, said) = nodes[1].run_typing(&["cluster", "recover", "--all"], "n2\nyes\n");
-    assert_eq!(code, 1, "{printed}{said}");
-    assert!(printed.contains("The following data may be lost"), "{printed}");
-    assert!(said.contains("nothing was changed"), "{said}");
-    let said = nodes[1].refused(&["cluster", "recover", "--shards", "9", "--yes-lose-mail"]);
-    assert!(said.contains("no replica of shard 9"), "{said}");
-    let typed = "n2\nyes, this may lose mail\n";
-    let (code, printed, said) = nodes[1].run_typing(&["cluster", "recover", "--all"], typed);
-    assert_eq!(code, 0, "{printed}{said}");
-    nodes[1].serve();
-    nodes[1].until_copies(&["n2"]);
-    let domains = nodes[1].done(&["domain", "list"]);
-    assert!(domains.contains("example.test"), "{domains}");
-    nodes[1].done(&["domain", "add", "after.test"]);
-    // The lost entries may have had a million more messages.
-    let uid_after = uid_next(&nodes[1]);
-    assert!(uid_after > uid_before + 1_000_000, "{uid_before}, {uid_after}");
-
-    // Another node returns: its old replicas are quarantined, and it gets new ones.
-    nodes[2].serve();
-    wait_until(TIMEOUT, "the old copies are put aside", || {
-        let quarantine = fs::read_dir(machines.data("n3").join("store/quarantine"));
-        match quarantine.unwrap().count() {
-            0..3 => Err(machines.nodes[1].log() + &machines.nodes[2].log()),
-            _ => Ok(()),
-        }
-    })
-    .unwrap();
-    let nodes = &mut machines.nodes;
-    nodes[1].done(&["node", "replace", "n1"]);
-    machines.join(3, 1);
-    machines.nodes[1].until_copies(&["n2", "n3", "n4"]);
-    let nodes = &mut machines.nodes;
-    wait_until(TIMEOUT, "equal copies", || {
-        nodes[1].json(&["cluster", "verify", "--json"]).map(drop)
-    })
-    .unwrap();
-    nodes[2].until_started();
-    let domains = nodes[2].done(&["domain", "list"]);
-    assert!(domains.contains("after.test"), "{domains}");
 }
 
 /// Appends an entry of 2 kB to the log for each number. Domains would cost an RSA key each.

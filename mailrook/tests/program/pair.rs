@@ -15,7 +15,7 @@ use crate::{
     by_hand::{Machines, TIMEOUT, name},
     cluster::{deliver, messages},
     harness::{Session, http},
-    recover::site::{Site, USERS, words},
+    recover::site::{Site, USERS, number_after, words},
 };
 
 const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/cluster/two-nodes.md");
@@ -135,11 +135,13 @@ fn sides_that_were_both_recovered_wait_for_the_operator() {
     assert!(site.node().refused(&words("node replace n1")).contains("recover --lost n1"));
     site.run("recover --lost n1 --yes");
     site.deliver("of the standby");
+    let taken = next_uids(&site);
     site.machines.kill(&[1]);
     site.at = 0;
     site.machines.nodes[0].serve();
     site.node().until_status("serves nothing");
     site.run("recover --lost n2 --yes");
+    assert_skipped(&site, taken);
     site.deliver("of the primary");
     site.delete("first");
 
@@ -206,16 +208,52 @@ fn standby_is_merged_into_a_reverted_primary_that_has_served() {
     site.node().until_status("serves nothing until its standby confirms");
     site.run(&from_guide("recover --lost mail2"));
     site.node().until_ready();
-    site.deliver_unseen(USERS[0], "after the revert");
+    site.deliver("after the revert");
 
     site.machines.nodes[1].serve();
-    site.node().until_status("old copy");
-    let said = site.run("recover --yes");
-    assert!(said.contains("in service since: n1. That data stays"), "{said}");
     site.machines.nodes[1].until_status(LEFT);
     until_pair(&mut site, 0);
-    site.forget_uids();
+
     assert_eq!(site.check(), "held");
+}
+
+#[test]
+fn returned_node_takes_over_during_its_merge() {
+    let mut site = start_pair(2);
+    site.machines.kill(&[1]);
+    site.deliver("old side");
+    site.machines.kill(&[0]);
+    site.at = 1;
+    site.machines.nodes[1].serve();
+    site.node().until_status("serves nothing");
+    site.run("recover --lost n1 --yes");
+    site.deliver("new side");
+    let (taken, obstacle) = (next_uids(&site), block_progress(&site, USERS[1]));
+    site.machines.nodes[0].serve();
+    site.machines.nodes[0].until_status("its mail is not merged yet: cannot write");
+
+    site.machines.kill(&[1]);
+    fs::remove_dir(obstacle).unwrap();
+    site.at = 0;
+    site.node().until_status("mailrook recover --lost n2");
+    let said = site.run("recover --lost n2 --yes");
+    assert!(said.contains("the copy that it had before its return"), "{said}");
+    assert_skipped(&site, taken);
+    site.deliver("alone");
+
+    site.machines.nodes[1].serve();
+    until_pair(&mut site, 0);
+    site.check_mail();
+}
+
+/// Checks that new mail gets higher UIDs than the other node has given out.
+fn assert_skipped(site: &Site, taken: [[u64; 2]; 2]) {
+    site.node().until_ready();
+    let next = next_uids(site);
+    assert!(
+        next.iter().zip(taken).all(|(next, taken)| next[0] == taken[0] && next[1] > taken[1]),
+        "{next:?} {taken:?}"
+    );
 }
 
 /// Starts the first two of so many machines as a pair, with accounts, rights and mail.
@@ -270,12 +308,12 @@ fn add_account(site: &Site) {
     assert_eq!(outcome.0, 0, "{outcome:?}");
 }
 
-/// Stops the current node's merge after it has added this user's mail, and before it has recorded that.
+/// Stops the first node's merge after it has added this user's mail, and before it has recorded that.
 /// Returns the directory that is in the way of its file.
 fn block_progress(site: &Site, user: &str) -> PathBuf {
     let account = site.node().json(&["account", "show", user, "--json"]).unwrap();
     let file = format!("{}.new", account["account"]["id"].as_str().unwrap());
-    let mut path = site.machines.data(&name(site.at));
+    let mut path = site.machines.data("n1");
     let owner = fs::metadata(path.join("store")).unwrap();
     for part in ["recovery", "merge", &file] {
         path.push(part);
@@ -285,9 +323,11 @@ fn block_progress(site: &Site, user: &str) -> PathBuf {
     path
 }
 
-fn next_uids(site: &Site) -> [Vec<String>; 2] {
+/// UIDVALIDITY and UIDNEXT of each user's INBOX.
+fn next_uids(site: &Site) -> [[u64; 2]; 2] {
     USERS.map(|user| {
         let mut client = Client::login(site.node().port("imap"), user).unwrap();
-        client.ok("STATUS INBOX (UIDNEXT UIDVALIDITY)").unwrap()
+        let status = client.ok("STATUS INBOX (UIDNEXT UIDVALIDITY)").unwrap().concat();
+        ["UIDVALIDITY ", "UIDNEXT "].map(|label| number_after(&status, label))
     })
 }

@@ -90,7 +90,7 @@ fn two_of_three_lost_without_a_backup_says_what_it_cannot_know() {
     site.machines.kill(&[0, 1]);
     site.at = 2;
     let said = site.recover("--lost n1,n2");
-    assert!(said.contains("there is no way to know what they lack"), "{said}");
+    assert!(said.contains("there is no way to know what the nodes lack"), "{said}");
     assert_ne!(site.check(), "held");
 }
 

@@ -85,7 +85,6 @@ fn remote_commands_never_fall_back_to_the_local_server() {
         ("dev --nodes 0", local),
         ("config check", local),
         ("cluster init", local),
-        ("cluster recover", local),
         ("recover", local),
         ("node join -", local),
         ("restore cluster --from backup --key key", local),

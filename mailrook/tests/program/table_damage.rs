@@ -1,4 +1,4 @@
-//! Damaged tables on two of three nodes cost neither mail nor the quorum.
+//! Damaged tables, which cost neither mail nor the quorum while one replica is intact.
 
 use std::{fs, path::Path};
 
@@ -30,7 +30,7 @@ fn damage_indexes(groups: &Path, offset: usize) {
 
 #[test]
 #[ignore = "needs --system"]
-fn damaged_tables_on_two_nodes_are_refused_by_recover_and_repair_themselves() {
+fn damaged_tables_on_two_nodes_repair_themselves() {
     let mut machines = Machines::new(3);
     machines.start(3);
     let stores = ["n2/store", "n3/store"].map(|name| machines.data(name));
@@ -44,11 +44,7 @@ fn damaged_tables_on_two_nodes_are_refused_by_recover_and_repair_themselves() {
 
     for ((node, store), offset) in damaged.iter_mut().zip(&stores).zip([5, 9]) {
         node.stop();
-        assert!(!node.done(&["cluster", "recover"]).contains("tables"));
         damage_indexes(&store.join("groups"), offset);
-        assert!(node.done(&["cluster", "recover"]).contains("tables"));
-        let refusal = node.refused(&["cluster", "recover", "--all", "--yes-lose-mail"]);
-        assert!(refusal.contains("--accept-damage"), "{refusal}");
     }
     damaged.iter_mut().for_each(|node| node.serve());
     damaged.iter().for_each(|node| node.until_ready());
@@ -61,4 +57,28 @@ fn damaged_tables_on_two_nodes_are_refused_by_recover_and_repair_themselves() {
         let log = node.log();
         assert!(!log.contains("dropped this node's replica"), "{log}");
     }
+}
+
+#[test]
+fn recover_goes_on_from_damaged_tables_only_if_told_to() {
+    let mut machines = Machines::new(1);
+    let shard = machines.data("n1/store/groups/1");
+    let node = &mut machines.nodes[0];
+    node.make_standalone();
+    node.serve();
+    node.until_ready();
+    node.done(&["domain", "add", "example.test"]);
+    assert_eq!(node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD).0, 0);
+    deliver(node.port("smtp"), USER, "before");
+    node.stop();
+    damage_indexes(&shard, 5);
+
+    let said = node.refused(&["recover", "--yes"]);
+    assert!(said.contains("no node has an intact copy of shard 1"), "{said}");
+    assert!(said.contains("--accept-damage"), "{said}");
+    let said = node.done(&["recover", "--accept-damage", "--yes"]);
+    assert!(
+        said.contains("DAMAGED for shard 1") && said.contains("Now start the server"),
+        "{said}"
+    );
 }

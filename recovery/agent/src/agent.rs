@@ -130,7 +130,12 @@ impl RecoveryAgent {
     /// Answers an encoded request: of another node, or of the command if `from` is `None`.
     pub async fn answer(&self, from: Option<NodeId>, request: &[u8]) -> Vec<u8> {
         let reply = async {
-            let others = self.access()?.peers.map(|(members, _)| members.others());
+            let members = self.access()?.peers.map(|(members, _)| members);
+            // Without a directory, nothing else notices that the absent node has been admitted.
+            if let Some((members, record)) = members.as_ref().zip(self.record()) {
+                self.end_absence(members, record).await?;
+            }
+            let others = members.map(|members| members.others());
             let request = mailrook_kv::decode(request);
             let ends_split = matches!(
                 request,
@@ -238,8 +243,7 @@ impl RecoveryAgent {
             }
             Request::Restart if self.awaits_restart.load(Ordering::Acquire) => self.restart_now(),
             Request::Yield { plan, takeover } => {
-                let is_meant = |of: &PlanRecord| of.plan.id == plan && of.absence.is_some();
-                self.record().filter(is_meant).ok_or(RecoveryError::Conflict)?;
+                self.record().filter(|of| of.plan.id == plan).ok_or(RecoveryError::Conflict)?;
                 self.yield_to(takeover)?;
             }
             Request::DismissUnmerged => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_cluster::ReplicaReport;
+use mailrook_cluster::{ReplicaReport, recovery_term};
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{DirectoryFacts, NodeDescription, Survey};
@@ -33,6 +33,9 @@ impl Survey<'_> {
         let Some((_, latest)) = self.latest_replica(shard) else {
             return true;
         };
+        if self.is_primary_in_doubt() {
+            return true;
+        }
         let old_copies = self.old_copies();
         let usable = Vec::from_iter(self.replicas(shard).filter(|(node, replica)| {
             let is_stale =
@@ -48,9 +51,13 @@ impl Survey<'_> {
         !has_quorum || !usable.iter().any(|(_, replica)| replica.is_intact())
     }
 
-    /// The intact replica from which the group continues.
+    /// The replica from which the group continues.
     pub fn best_replica(&self, shard: ShardId) -> Option<(NodeId, &ReplicaReport)> {
-        let intact = || self.replicas(shard).filter(|(_, replica)| replica.is_intact());
+        let takes_damaged = self.accepts_damage && !self.replicas(shard).any(|of| of.1.is_intact());
+        let is_usable = |of: &ReplicaReport| {
+            of.is_intact() || takes_damaged && of.has_content() && of.has_tables
+        };
+        let intact = || self.replicas(shard).filter(|(_, replica)| is_usable(replica));
         let best = intact().max_by_key(|(_, replica)| position(replica))?;
         // Reverted machines may have served since, with terms and indexes that others have too.
         let served = intact().max_by_key(|(_, replica)| replica.applied.time_ms)?;
@@ -65,10 +72,12 @@ impl Survey<'_> {
         replicas.max_by_key(|(_, replica)| position(replica))
     }
 
-    /// Term that a recovery of the group follows: at least the highest that any node knows.
-    pub fn term(&self, shard: ShardId) -> u64 {
-        let term = self.nodes.values().map(|node| node.term(shard)).max().unwrap_or(0);
-        self.pair().map_or(term, |pair| pair.own_term(term))
+    /// Term that a recovery of the group follows: at least `known`, and the highest that any node knows.
+    pub fn term(&self, shard: ShardId, known: u64) -> u64 {
+        let term =
+            self.own_term(self.nodes.values().map(|node| node.term(shard)).max().unwrap_or(0));
+        let known = (0..self.yielded).fold(0, |term, _| recovery_term(term)).max(known);
+        self.pair().map_or(known, |pair| pair.own_term(known)).max(term)
     }
 
     fn replicas(&self, shard: ShardId) -> impl Iterator<Item = (NodeId, &ReplicaReport)> {

@@ -10,17 +10,15 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use mailrook_cluster::{ImportedEntry, LogAnchor, recovery_count, simulation};
-use mailrook_store_api::{
-    meta::{IDS_SKIPPED, MetaCommand},
-    shard::ShardCommand,
-};
+use mailrook_cluster::{ImportedEntry, LogAnchor, simulation};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     Decision, GroupDecision, GroupSource, NodeDescription, Plan, PlanRecord, RecoveryChannel,
-    RecoveryError, Request, Response, Stage, Survey, assessment::position,
+    RecoveryError, Request, Response, Stage, Survey,
+    assessment::position,
+    skips::{first_commands, skips_between},
 };
 
 /// Time for which a node may be silent after its plan has advanced, because it restarts.
@@ -114,24 +112,35 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Begins the decision that a group continues from its [best replica](Survey::best_replica).
-    /// Returns `None` if it has none.
+    /// Begins the decision that a group continues from its [best replica](Survey::best_replica), after
+    /// `backed_up`, the last term in the backup. Returns `None` if it has no replica.
     ///
     /// # Errors
     /// Fails without random numbers.
-    pub fn choose(&self, shard: ShardId) -> Result<Option<GroupDecision>, RecoveryError> {
-        let (source, term) = (GroupSource::Replica(random_id()?), self.term(shard));
+    pub fn choose(
+        &self,
+        shard: ShardId,
+        backed_up: u64,
+    ) -> Result<Option<GroupDecision>, RecoveryError> {
+        let (source, term) = (GroupSource::Replica(random_id()?), self.term(shard, backed_up));
         Ok(self.best_replica(shard).map(|(node, replica)| {
             let first_commands =
-                [self.unseen_skips(shard, replica.last_term), first_commands(shard)];
+                [skips_between(shard, replica.last_term, term), first_commands(shard)];
             GroupDecision { node, source, term, first_commands: first_commands.concat() }
         }))
+    }
+
+    /// Like [`Survey::choose`], for the local node's former tables.
+    pub fn reinstate(&self, shard: ShardId, backed_up: u64) -> GroupDecision {
+        let term = self.term(shard, backed_up);
+        let (source, first_commands) = (GroupSource::FORMER_TABLES, first_commands(shard));
+        GroupDecision { node: self.local, source, term, first_commands }
     }
 
     /// Repeats the skip of each recovery after `term`, since its source may have assigned UIDs and
     /// IDs before it was lost too.
     pub fn unseen_skips(&self, shard: ShardId, term: u64) -> Vec<Vec<u8>> {
-        skips_between(shard, term, self.term(shard))
+        skips_between(shard, term, self.term(shard, 0))
     }
 
     /// Sends the chosen replica entries that follow its applied ones, or those sent before.
@@ -260,20 +269,6 @@ impl<'a> Survey<'a> {
         }
         Ok(())
     }
-}
-
-/// Returns the command with which a recovered group skips the UIDs and IDs that its lost entries may
-/// have assigned.
-pub(crate) fn first_commands(shard: ShardId) -> Vec<Vec<u8>> {
-    vec![match shard {
-        ShardId::META => MetaCommand::SkipIds { by: IDS_SKIPPED }.encode(),
-        _ => ShardCommand::SkipNumbers.encode(),
-    }]
-}
-
-/// Returns the first commands of each recovery between two terms.
-pub(crate) fn skips_between(shard: ShardId, from: u64, to: u64) -> Vec<Vec<u8>> {
-    (recovery_count(from)..recovery_count(to)).flat_map(|_| first_commands(shard)).collect()
 }
 
 pub(crate) fn random_id() -> Result<u64, RecoveryError> {

@@ -15,19 +15,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use bytes::Bytes;
 use mailrook_cluster::{
-    ImportedEntry, Node, NodeOpenError, QuorumRecovery, ReplicaReport, replace_file,
+    ImportedEntry, Node, NodeOpenError, QuorumRecovery, SurvivingReplica, replace_file,
 };
 use mailrook_control::{MemberList, QuorumRecoveredGroups};
 use mailrook_kv::RecordError;
-use mailrook_recovery_state::AbandonedHistory;
-use mailrook_types::{NodeId, ShardId, Timestamp};
+
+use mailrook_types::{NodeId, ShardId};
 
 use crate::{
-    Decision, GroupDecision, GroupSource, PairPlan, Plan, PlanRecord, RecoveryError, Stage,
-    coordinator::{first_commands, random_id},
-    return_record::ReturnStage,
+    GroupSource, PairPlan, PlanRecord, RecoveryError, Stage, return_record::ReturnStage,
+    skips::fork_commands,
 };
 
 /// Paths in a node's data directory.
@@ -116,52 +114,6 @@ impl RecoveryFiles {
         self.save(&record).map(|()| Some(record))
     }
 
-    /// Recovers groups from this node's `replicas`, without asking any other node. The store must be
-    /// closed.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be changed, or if another plan is under way.
-    pub fn recover_alone(
-        &self,
-        node: NodeId,
-        replicas: &[&ReplicaReport],
-        is_old_copy: bool,
-        abandoned: Option<AbandonedHistory>,
-    ) -> Result<(), RecoveryError> {
-        let before = self.load()?;
-        if before.as_ref().is_some_and(PlanRecord::is_open) {
-            let text = "`mailrook recover` has begun: start the server, and run that again";
-            return Err(RecoveryError::failed(text));
-        }
-        let group = |replica: &&ReplicaReport| {
-            let (source, first_commands) = (GroupSource::Replica(0), first_commands(replica.shard));
-            (replica.shard, GroupDecision { node, source, term: replica.term, first_commands })
-        };
-        let groups = replicas.iter().map(group).collect();
-        let decision = Decision { groups, generation: 0, abandoned };
-        let plan = Plan {
-            id: random_id()?,
-            survivors: [node].into(),
-            lost: Default::default(),
-            old_copies: is_old_copy.then_some(node).into_iter().collect(),
-            groups: decision.groups.keys().copied().collect(),
-            replaces_site: false,
-            pair: None,
-        };
-        self.save(&PlanRecord {
-            node,
-            plan,
-            stage: Stage::Decided,
-            changed: Timestamp::now(),
-            decision: Some(decision),
-            set_aside: Default::default(),
-            terms: before.as_ref().map(|before| before.terms.clone()).unwrap_or_default(),
-            absence: before.as_ref().and_then(|before| before.absence),
-            lost: before.map(|before| before.lost).unwrap_or_default(),
-        })?;
-        self.apply().map(drop)
-    }
-
     /// Stores the record. Entries and restored groups are deleted once the plan needs them no more.
     pub(crate) fn save(&self, record: &PlanRecord) -> Result<(), RecoveryError> {
         write(&self.plan_path(), &record.encode())?;
@@ -193,6 +145,7 @@ impl RecoveryFiles {
         }
         for (shard, group) in record.own_groups() {
             let files = match group.source {
+                GroupSource::FORMER_TABLES => store.reinstate(*shard).map(|()| Vec::new())?,
                 GroupSource::Replica(batch) => list(&self.entries(record.plan.id, batch, *shard))?,
                 GroupSource::Restored => {
                     let restored = self.restored(record.plan.id);
@@ -207,14 +160,20 @@ impl RecoveryFiles {
                     entries.and_then(|bytes| mailrook_kv::decode(&bytes).map_err(at(&path)));
                 entries.map_err(|error| NodeOpenError::Options(error.to_string()))
             };
-            let commands = group.first_commands.iter().cloned().map(Bytes::from).collect();
+            let commands = |replica: &SurvivingReplica, committed| {
+                // In a pair, only a recovery replaces entries, and that skips.
+                let committed = record.plan.pair.is_none().then_some(committed);
+                fork_commands(replica, group, committed)
+            };
             store.recover_after(*shard, group.term, files.into_iter().map(read), commands)?;
             tracing::warn!(%shard, source = ?group.source, "recovered the group on this node");
         }
+
         let is_fork = |pair: PairPlan| pair.stays == record.node && pair.overruled.is_none();
         if record.takes_over() && record.plan.pair.is_some_and(is_fork) {
             self.record_fork(store, record)?;
         }
+        self.revise_return(store, record)?;
         if record.plan.old_copies.contains(&record.node) {
             store.raise_generation(record.decision.as_ref().map_or(0, |of| of.generation))?;
             MemberList::open(self.cluster.join("nodes"), record.node)?.unmark_old_copy()?;

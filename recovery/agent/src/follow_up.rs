@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mailrook_control::{Absence, node_records};
 use mailrook_formation::keep_secret_at_removal;
-use mailrook_recovery_state::{Fork, expect_replicas};
+use mailrook_recovery_state::{Fork, expect_replicas, unmark_clone};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{meta_command, meta_query},
@@ -13,7 +13,9 @@ use mailrook_store_api::{
 use mailrook_types::Timestamp;
 use tokio::time::timeout;
 
-use crate::{PlanRecord, RecoveryAgent, RecoveryChannel, RecoveryError, Request, Stage};
+use crate::{
+    PlanRecord, RecoveryAgent, RecoveryChannel, RecoveryError, Request, Stage, check_split,
+};
 
 /// Longest interval between probes of the lost nodes. Until then it is a tenth of the plan's age.
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -62,6 +64,17 @@ impl RecoveryAgent {
         problems
     }
 
+    /// Lets an old copy that has been admitted again reach the survivors that joined after it was made.
+    pub fn learn_survivors(&self) {
+        let peers = self.access().ok().and_then(|access| access.peers);
+        let Some(((members, network), record)) = peers.zip(self.record()) else { return };
+        for id in record.plan.survivors {
+            if let Some(address) = members.add_unknown(id) {
+                network.set_node_address(id, &address);
+            }
+        }
+    }
+
     /// Does the follow-up work of every plan, and never returns.
     pub async fn follow_up(&self, directory: &dyn AccountDirectory) {
         loop {
@@ -86,6 +99,10 @@ impl RecoveryAgent {
         record: PlanRecord,
         directory: &dyn AccountDirectory,
     ) -> Result<(), RecoveryError> {
+        if record.plan.pair.is_some_and(|pair| pair.overruled.is_some()) {
+            // The copy that has refused this one the backup repository is giving up its history.
+            unmark_clone(directory).await.map_err(RecoveryError::failed)?;
+        }
         if record.plan.pair.is_some_and(|pair| pair.stays == record.node)
             && let Some(Absence { node, takeover: Some(takeover) }) = record.absence
         {
@@ -110,12 +127,12 @@ impl RecoveryAgent {
         for (to, lost) in self.lost() {
             returned.push(match self.call(Request::Describe.relayed(to, lost.address)).await {
                 Err(RecoveryError::Silent(_)) => continue,
-                Err(RecoveryError::Disowned) if absent == Some(to) => {
-                    RecoveryProblem::Split(lost.name)
-                }
+                _ if absent == Some(to) => match check_split(self, None).await {
+                    Ok(()) => RecoveryProblem::Split(lost.name),
+                    // It returns by itself.
+                    Err(_) => continue,
+                },
                 Err(RecoveryError::Disowned) => RecoveryProblem::Diverged(lost.name),
-                // It returns by itself.
-                _ if absent == Some(to) => continue,
                 _ => RecoveryProblem::Returned(lost.name),
             });
         }

@@ -10,7 +10,9 @@ use std::{
     path::PathBuf,
 };
 
-use mailrook_cluster::{ImportPosition, QuorumRecovery, SurvivingReplica, recovery_term};
+use mailrook_cluster::{
+    ImportPosition, QuorumRecovery, SurvivingReplica, former_groups, recovery_term,
+};
 use mailrook_kv::{ApplyError, KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{read_outline, skip_count};
 use mailrook_store_client::state_machine_factory;
@@ -18,7 +20,8 @@ use mailrook_types::{BatchSize, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    PlanRecord, RecoveryAgent, RecoveryChannel, RecoveryError, RecoveryFiles, Request, Response,
+    GroupSource, PlanRecord, RecoveryAgent, RecoveryChannel, RecoveryError, RecoveryFiles, Request,
+    Response,
     files::{at, write},
 };
 
@@ -67,12 +70,22 @@ impl RecoveryFiles {
         store: &QuorumRecovery,
         record: &PlanRecord,
     ) -> Result<(), RecoveryError> {
+        // The end of former tables is a fork only if it precedes the other node's record, which goes
+        // with their merge.
+        let has_merged = self.load_return()?.is_some_and(|of| of.is_merged());
+        // If the latest tables of a group were of no use, it goes on from those of an earlier return.
+        let passed_over = former_groups(&self.store);
         for replica in store.surviving_replicas() {
             let (shard, path) = (replica.shard(), self.fork_path(replica.shard()));
-            if path.exists() {
+            let recovered = record.own_groups().find(|(recovered, _)| **recovered == shard);
+
+            let is_merged = has_merged || passed_over.contains_key(&shard);
+            if path.exists()
+                || is_merged
+                    && recovered.is_some_and(|(_, of)| of.source == GroupSource::FORMER_TABLES)
+            {
                 continue;
             }
-            let recovered = record.own_groups().find(|(recovered, _)| **recovered == shard);
             let term_end = recovered.map_or(u64::MAX, |(_, group)| recovery_term(group.term));
             match ForkRecord::take(&replica, term_end) {
                 Ok(fork) => write(&path, &fork.encode())?,

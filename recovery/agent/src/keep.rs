@@ -6,21 +6,21 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_cluster::recovery_count;
+use mailrook_types::ShardId;
 use mailrook_types::refers_to_node;
-use mailrook_types::{NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     Decision, GroupDecision, GroupSource, NodeDescription, PairPlan, Plan, PlanRecord,
     RESTART_WINDOW, RecoveryAgent, RecoveryChannel, RecoveryError, Request, Stage,
-    coordinator::{first_commands, random_id, skips_between},
+    coordinator::random_id,
+    skips::{first_commands, skips_between},
     survey::description,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-const NOT_SPLIT: &str =
-    "--keep is for the two nodes of a pair, after each has declared the other lost";
+const NOT_SPLIT: &str = "--keep is for the two nodes of a pair, after both have gone on alone";
 
 /// Keeps the history of the node `name`, and waits until the other has yielded.
 ///
@@ -31,8 +31,9 @@ pub async fn keep_node(channel: &dyn RecoveryChannel, name: &str) -> Result<(), 
     let (request, yields) = keep_request(&own, name)?;
     channel.call(request).await?;
     let deadline = Instant::now() + RESTART_WINDOW;
-    while !description(channel.call(Request::Describe).await).is_ok_and(|of| of.absent().is_none())
-    {
+    let plan = |of: &NodeDescription| of.record.as_ref().map(|record| record.plan.id);
+    let has_ended = |of: NodeDescription| of.absent().is_none() && plan(&of) != plan(&own);
+    while !description(channel.call(Request::Describe).await).is_ok_and(has_ended) {
         if Instant::now() >= deadline {
             return Err(RecoveryError::Interrupted(format!(
                 "{yields} has not yielded: see its log"
@@ -52,13 +53,22 @@ pub async fn check_split(
     keep: Option<&str>,
 ) -> Result<(), RecoveryError> {
     let own = description(channel.call(Request::Describe).await)?;
-    let absent = own.absent().ok_or_else(|| RecoveryError::failed(NOT_SPLIT))?;
     if let Some(name) = keep {
         keep_request(&own, name)?;
     }
-    let other = channel.call(Request::DescribeToPartner.relayed(absent, String::new())).await;
-    let is_split = description(other)?.absent() == Some(own.id);
-    if is_split { Ok(()) } else { Err(RecoveryError::failed(NOT_SPLIT)) }
+    split_partner(channel, &own).await.map(drop)
+}
+
+/// Describes the other node of a pair that is split.
+async fn split_partner(
+    channel: &dyn RecoveryChannel,
+    own: &NodeDescription,
+) -> Result<NodeDescription, RecoveryError> {
+    let not_split = || RecoveryError::failed(NOT_SPLIT);
+    let partner = own.absent().or(own.partner).ok_or_else(not_split)?;
+    let other = channel.call(Request::DescribeToPartner.relayed(partner, String::new())).await;
+    let is_split = |other: &NodeDescription| own.is_split_from(other) || other.is_split_from(own);
+    Some(description(other)?).filter(is_split).ok_or_else(not_split)
 }
 
 /// Returns the request that keeps the node `name`, and the name of the node that yields.
@@ -66,8 +76,9 @@ fn keep_request<'a>(
     own: &'a NodeDescription,
     name: &str,
 ) -> Result<(Request, &'a str), RecoveryError> {
-    let absent =
-        own.absent().and_then(|id| Some((id, own.removed.get(&id)?, own.members.get(&own.id)?)));
+    let name_of = |id| own.removed.get(&id).or(own.members.get(&id).map(|of| &of.name));
+    let absent = own.absent().or(own.partner);
+    let absent = absent.and_then(|id| Some((id, name_of(id)?, own.members.get(&own.id)?)));
     let (absent, other, local) = absent.ok_or_else(|| RecoveryError::failed(NOT_SPLIT))?;
     match (refers_to_node(name, &local.name), refers_to_node(name, other)) {
         (true, false) => Ok((Request::Keep, other.as_str())),
@@ -80,19 +91,19 @@ impl RecoveryAgent {
     /// Takes over from the absent node, past all its terms and UIDs, and restarts.
     pub(crate) async fn keep(&self) -> Result<(), RecoveryError> {
         let own = description(self.call(Request::Describe).await)?;
-        let absent = own.absent().ok_or_else(|| RecoveryError::failed(NOT_SPLIT))?;
-        let other = self.call(Request::DescribeToPartner.relayed(absent, String::new())).await;
-        let other = description(other)?;
-        let (before, overruled) = (settled_record(&own, absent)?, settled_record(&other, own.id)?);
+        let other = split_partner(self, &own).await?;
+        let (absent, before, overruled) =
+            (other.id, settled_record(&own)?, settled_record(&other)?);
         let pair = PairPlan { stays: own.id, absent, overruled: Some(overruled.plan.id) };
         let mut decision = Decision::default();
         for replica in own.replicas.iter().filter(|replica| replica.is_intact()) {
             let shard = replica.shard;
             let seen = other.term(shard);
-            if shard != ShardId::META && recovery_count(seen) <= replica.recovery_count() {
+            let is_ahead = recovery_count(seen) <= replica.recovery_count();
+            if shard != ShardId::META && is_ahead && !replica.voters.contains(&absent) {
                 continue;
             }
-            if replica.voters != BTreeSet::from([own.id]) {
+            if !replica.voters.is_subset(&BTreeSet::from([own.id, absent])) {
                 return Err(RecoveryError::failed(
                     "more nodes have joined this side: remove the other",
                 ));
@@ -111,7 +122,7 @@ impl RecoveryAgent {
         let plan = Plan {
             id: random_id()?,
             survivors: [own.id].into(),
-            lost: Default::default(),
+            lost: own.members.get(&absent).map(|of| (absent, of.clone())).into_iter().collect(),
             old_copies: BTreeSet::new(),
             groups: decision.groups.keys().copied().collect(),
             replaces_site: false,
@@ -141,11 +152,7 @@ impl RecoveryAgent {
     }
 }
 
-/// Returns the node's record, if it goes on without `absent`, and is not in the middle of a plan.
-fn settled_record(node: &NodeDescription, absent: NodeId) -> Result<&PlanRecord, RecoveryError> {
-    match node.record.as_ref().filter(|_| node.absent() == Some(absent)) {
-        None => Err(RecoveryError::failed(NOT_SPLIT)),
-        Some(record) if record.is_open() => Err(RecoveryError::Conflict),
-        Some(record) => Ok(record),
-    }
+/// Returns the node's record, unless it is in the middle of a plan.
+fn settled_record(node: &NodeDescription) -> Result<&PlanRecord, RecoveryError> {
+    node.record.as_ref().filter(|record| !record.is_open()).ok_or(RecoveryError::Conflict)
 }

@@ -28,6 +28,7 @@ mod plan;
 mod protocol;
 mod return_record;
 mod returning;
+mod skips;
 mod survey;
 
 pub use agent::{LocalReplicas, NodeAccess, RecoveryAgent};

@@ -1,7 +1,7 @@
 //! The part of a plan that is particular to a pair with a primary and a standby.
 
 use mailrook_cluster::{recovery_count, recovery_term};
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::{NodeDescription, RecoveryError, Request, Survey};
@@ -40,6 +40,34 @@ impl Survey<'_> {
         })
     }
 
+    /// True if a node of a pair declares the other lost, and has not served since its start. The other may
+    /// have taken over, so this one takes over too.
+    pub(crate) fn is_primary_in_doubt(&self) -> bool {
+        self.taking_over().is_some_and(|node| !node.led.contains(&ShardId::META))
+    }
+
+    /// Raises the term that a recovery follows past those of the takeovers that it cannot know of.
+    ///
+    /// Whichever node takes over second must skip further, or clients miss its new mail. So a standby that
+    /// was in touch with its primary skips least, a primary more, and a standby that has started alone most.
+    pub(crate) fn own_term(&self, term: u64) -> u64 {
+        let Some(pair) = self.pair() else { return term };
+        let unseen = self.taking_over().map_or(0, |node| {
+            let directory = node.replicas.iter().find(|of| of.shard == ShardId::META);
+            match directory.is_some_and(|of| of.voters.contains(&node.id)) {
+                true => 1,
+                false if node.synced.is_some() => 0,
+                false => 2,
+            }
+        });
+        (0..2 * unseen).fold(pair.own_term(term), |term, _| recovery_term(term))
+    }
+
+    /// The node that stays, unless it has declared the other lost before.
+    fn taking_over(&self) -> Option<&NodeDescription> {
+        self.nodes.get(&self.pair().filter(|pair| self.lost.contains_key(&pair.absent))?.stays)
+    }
+
     /// Has all nodes forget what their merges have left.
     ///
     /// # Errors
@@ -56,6 +84,17 @@ impl NodeDescription {
     /// Node of its pair that it goes on without.
     pub fn absent(&self) -> Option<NodeId> {
         Some(self.record.as_ref()?.absence?.node)
+    }
+
+    /// True if it goes on without `other`, which will not return by itself: that has gone on alone too, or
+    /// has taken over in a history that this node has lost.
+    pub(crate) fn is_split_from(&self, other: &NodeDescription) -> bool {
+        let absence = self.record.as_ref().and_then(|record| record.absence);
+        let decided = other.record.as_ref().and_then(|record| record.terms.get(&ShardId::META));
+        let is_outdone = |takeover| decided.is_some_and(|term| recovery_count(*term) >= takeover);
+        absence.filter(|of| of.node == other.id).is_some_and(|absence| {
+            other.absent() == Some(self.id) || absence.takeover.is_some_and(is_outdone)
+        })
     }
 }
 

@@ -84,6 +84,14 @@ impl RecoveryAgent {
                 refused.map(|(node, takeover)| Absence { node, takeover: Some(takeover) });
             members.partner().set_absence(absence);
         }
+        // A revert has undone this node's return, and `recover` has admitted it as an old copy.
+        let yielded = self.returned.lock().as_ref().map_or(0, |record| record.takeover);
+        if let Some((node, _)) =
+            former.filter(|(_, takeover)| refused.is_none() && *takeover > yielded)
+            && self.record().is_some_and(|record| record.plan.old_copies.contains(&node))
+        {
+            Fork::forget_node(directory, node).await.map_err(RecoveryError::failed)?;
+        }
         let is_merged = self.returned.lock().as_ref().is_none_or(|record| record.is_merged());
         if former.is_none() && is_merged && folder.exists() {
             blocking(move || fs::remove_dir_all(folder).map_err(RecoveryError::failed)).await?;
@@ -92,11 +100,14 @@ impl RecoveryAgent {
     }
 
     /// Forgets the absence once the directory has recorded it, and its node is admitted or removed.
-    async fn end_absence(
+    pub(crate) async fn end_absence(
         &self,
         members: &MemberList,
         mut record: PlanRecord,
     ) -> Result<(), RecoveryError> {
+        if record.absence.is_none() {
+            return Ok(());
+        }
         let _one = self.changing.lock().await;
         let is_due = matches!(record.stage, Stage::Finished | Stage::Cancelled)
             && self.record().as_ref() == Some(&record);

@@ -78,6 +78,11 @@ pub enum GroupSource {
     Restored,
 }
 
+impl GroupSource {
+    /// The tables that the node gave up at its return. It is no variant, so that 0.5.0 can read the plan.
+    pub const FORMER_TABLES: GroupSource = GroupSource::Replica(u64::MAX);
+}
+
 /// Progress of a plan on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {

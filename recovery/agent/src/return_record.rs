@@ -2,13 +2,14 @@
 
 use std::{fs, io, path::PathBuf};
 
-use mailrook_cluster::{NodeOpenError, QuorumRecovery};
+use mailrook_cluster::{NodeOpenError, QuorumRecovery, former_groups};
+use mailrook_control::MemberList;
 use mailrook_store_client::state_machine_factory;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    PlanRecord, RecoveryError, RecoveryFiles,
+    GroupSource, PlanRecord, RecoveryError, RecoveryFiles,
     files::{at, write},
 };
 
@@ -47,9 +48,9 @@ impl ReturnRecord {
 }
 
 impl RecoveryFiles {
-    /// True if the node has ever given up its replicas after a takeover.
-    pub fn has_returned(&self) -> bool {
-        matches!(self.load_return(), Ok(Some(_)))
+    /// Number of the last takeover for which the node has given up its replicas.
+    pub fn yielded_to(&self) -> u64 {
+        self.load_return().ok().flatten().map_or(0, |record| record.takeover)
     }
 
     pub(crate) fn load_return(&self) -> Result<Option<ReturnRecord>, RecoveryError> {
@@ -72,6 +73,8 @@ impl RecoveryFiles {
         {
             return Err(at(&plan)(error));
         }
+        // The operator has chosen the other node's history, even if that node was reverted.
+        MemberList::forget_generations(&self.cluster).map_err(RecoveryError::failed)?;
         let mut store = match opened {
             Err(NodeOpenError::Damaged { .. }) => return self.save_return(&record),
             opened => opened.map_err(RecoveryError::failed)?,
@@ -107,6 +110,31 @@ impl RecoveryFiles {
         let machines = &state_machine_factory();
         let given_up = store.give_up_replicas(machines, |shard| plan.is_superseded(shard));
         given_up.map_err(RecoveryError::failed)
+    }
+
+    /// Adapts the node's return to its own recovery. If it goes on from all its former tables, they are the
+    /// site's history. If it goes on from a backup, that may lack what has been merged.
+    pub(crate) fn revise_return(
+        &self,
+        store: &QuorumRecovery,
+        plan: &PlanRecord,
+    ) -> Result<(), RecoveryError> {
+        let Some(record) = self.load_return()? else { return Ok(()) };
+        let source_of = |shard| plan.own_groups().find(|of| *of.0 == shard).map(|of| of.1.source);
+        let is_restored = plan.own_groups().any(|(_, of)| of.source == GroupSource::Restored);
+        let stage = if source_of(ShardId::META) == Some(GroupSource::FORMER_TABLES)
+            && former_groups(&self.store).values().all(Option::is_none)
+        {
+            ReturnStage::Merged(plan.changed)
+        } else if is_restored
+            && record.is_merged()
+            && store.repeat_merge().map_err(RecoveryError::failed)?
+        {
+            ReturnStage::Unmerged
+        } else {
+            return Ok(());
+        };
+        self.save_return(&ReturnRecord { stage, ..record })
     }
 
     fn return_path(&self) -> PathBuf {

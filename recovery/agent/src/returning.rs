@@ -3,7 +3,8 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
-use mailrook_cluster::{FormerTables, ImportPosition, Node};
+use futures::future::try_join_all;
+use mailrook_cluster::{FormerTables, ImportPosition, Node, recovery_count};
 use mailrook_cold::{ColdReader, ColdView, TierError, read_parts};
 use mailrook_control::PARTNER_WENT_ON;
 use mailrook_kv::{KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView};
@@ -25,7 +26,10 @@ use crate::{
 
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// Time after a merge until the tables that no replica has taken are deleted.
+/// Interval between checks for replicas that have caught up.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after a merge until the tables that no replica has replaced are removed.
 const REUSED_WITHIN: Duration = Duration::from_secs(3 * 86_400);
 
 /// Maximum number of stored lines on what a merge has left.
@@ -121,27 +125,33 @@ impl RecoveryAgent {
         blocking(move || node.release_former_tables().map_err(RecoveryError::failed)).await?;
         Fork::forget_node(client, record.node).await.map_err(RecoveryError::failed)?;
         *self.merge_error.lock() = None;
-        sleep(REUSED_WITHIN.saturating_sub(Timestamp::now().distance(merged_at))).await;
-        self.discard_merged_tables(client).await
+        self.discard_merged_tables(client, merged_at).await
     }
 
-    /// Deletes the tables that no replica has taken. They may be the last copy of the mail while the
-    /// other node is away, or if this one has gone on without it before it had caught up.
-    async fn discard_merged_tables(&self, client: &StoreClient) -> Result<(), RecoveryError> {
-        let mut retry = RETRY;
-        while Fork::list(client).await.is_err() {
-            sleep(retry.next_delay()).await;
-        }
-        let node = self.access()?.node()?;
-        // The plans from before the return were given up.
-        let has_recovered = self.record().is_some_and(|record| !record.terms.is_empty());
-        blocking(move || {
-            if has_recovered {
-                node.quarantine_merged_tables().map_err(RecoveryError::failed)?;
+    /// Deletes each group's tables once its replica has caught up. Until then, a takeover needs them.
+    async fn discard_merged_tables(
+        &self,
+        client: &StoreClient,
+        merged_at: Timestamp,
+    ) -> Result<(), RecoveryError> {
+        loop {
+            let node = self.access()?.node()?;
+            // They may be the last copy of the mail while the other node is away.
+            let is_due = Timestamp::now().distance(merged_at) > REUSED_WITHIN
+                && Fork::list(client).await.is_ok();
+            // The plans from before the return were given up.
+            let has_recovered = self.record().is_some_and(|record| !record.terms.is_empty());
+            let is_left = blocking(move || {
+                if is_due {
+                    node.remove_merged_tables(has_recovered).map_err(RecoveryError::failed)?;
+                }
+                node.delete_replaced_tables().map_err(RecoveryError::failed)
+            });
+            if !is_left.await? {
+                return Ok(());
             }
-            node.delete_merged_tables().map_err(RecoveryError::failed)
-        })
-        .await
+            sleep(CHECK_INTERVAL).await;
+        }
     }
 
     /// Runs the merger, and returns the lines on what is left.
@@ -152,13 +162,20 @@ impl RecoveryAgent {
         cause: ForkCause,
     ) -> Result<Vec<String>, RecoveryError> {
         let access = self.access()?;
-        let stores = Vec::from_iter(access.peers.iter().flat_map(|(all, _)| all.store_members()));
+        let mut stores =
+            Vec::from_iter(access.peers.iter().flat_map(|(all, _)| all.store_members()));
+        stores.retain(|node| Some(*node) != self.absent());
         let node = access.node()?;
         let tables = blocking(move || node.open_former_tables().map_err(RecoveryError::failed));
         let (tables, mut forks, mut skips) = (tables.await?, BTreeMap::new(), Vec::new());
         for shard in Vec::from_iter(tables.keys().copied().filter(|_| cause == ForkCause::Takeover))
         {
             let Some(fork) = self.fetch_fork(&stores, shard).await? else { continue };
+            // A state after a recovery that these tables lack is none of theirs.
+            let end = tables[&shard].opened.as_ref().map_or(u64::MAX, |(_, end)| end.term);
+            if recovery_count(fork.position.term) > recovery_count(end) {
+                continue;
+            }
             let opened = tables[&shard].opened.as_ref().filter(|_| shard != ShardId::META);
             let reached = opened.and_then(|(store, _)| skip_count(&**store as &dyn ReadView).ok());
             skips.extend(
@@ -187,10 +204,9 @@ impl RecoveryAgent {
         let left = left.await?;
         // The former history may have skipped too, and a later takeover must not land on its UIDs.
         for (shard, skipped) in skips {
-            for _ in 0..=skipped {
-                let skip = client.shard_command(shard, ShardCommand::SkipNumbers);
-                skip.await.map_err(RecoveryError::failed)?;
-            }
+            let skips =
+                (0..=skipped).map(|_| client.shard_command(shard, ShardCommand::SkipNumbers));
+            try_join_all(skips).await.map_err(RecoveryError::failed)?;
         }
         Ok(left)
     }
@@ -224,7 +240,8 @@ fn run_merger(
         let fork =
             forks.get(shard).map(|(view, position)| ReturnedState { view, position: *position });
         // Tables that end before the fork have nothing that the cluster lacks.
-        let fork = fork.map(|fork| if fork.position.index > position.index { end } else { fork });
+        let is_later = |at: ImportPosition| (at.term, at.index) > (position.term, position.index);
+        let fork = fork.map(|fork| if is_later(fork.position) { end } else { fork });
         groups.insert(*shard, ReturnedGroup { fork, end });
     }
     merger.merge(&groups, cause, work_dir).map_err(RecoveryError::Failed)

@@ -24,6 +24,10 @@ pub struct Survey<'a> {
     pub nodes: BTreeMap<NodeId, NodeDescription>,
     /// Silent members that are named, here or in a prepared plan.
     pub lost: BTreeMap<NodeId, Member>,
+    /// True if a group without an intact replica may go on from a damaged one.
+    pub accepts_damage: bool,
+    /// Last takeover for which the local node has given up its replicas, and with them their terms.
+    pub yielded: u64,
     /// Each of those that answers another node, with that node.
     pub(crate) answering: BTreeMap<NodeId, NodeId>,
 }
@@ -45,6 +49,8 @@ impl<'a> Survey<'a> {
             members: BTreeMap::new(),
             nodes: BTreeMap::from([(own.id, own)]),
             lost: BTreeMap::new(),
+            accepts_damage: false,
+            yielded: 0,
             answering: BTreeMap::new(),
         };
         let mut asked = BTreeSet::from([survey.local]);

@@ -1,9 +1,8 @@
 //! `mailrook recover`: finds out what has happened, says what it will do, and does it.
-//! [`stopped_node`] is `mailrook cluster recover`.
+
 //!
 //! *Architecture Invariant:* the command keeps no state: it reads each next step from the nodes.
 
-mod advice;
 mod channel;
 mod empty_machine;
 mod follow_up;
@@ -11,7 +10,7 @@ mod pair;
 mod repair;
 mod site_backup;
 mod sources;
-pub mod stopped_node;
+
 mod summary;
 
 use std::{collections::BTreeSet, path::PathBuf};
@@ -20,7 +19,7 @@ use clap::Args;
 use mailrook_admin_api::{AdminRequest, list_shards};
 use mailrook_admin_cli::{CliError, Context, confirm::confirm};
 use mailrook_backup::Identity;
-use mailrook_cluster::Node;
+use mailrook_cluster::{Node, former_groups};
 use mailrook_config::{Config, ConfigError, ConfigSource};
 use mailrook_recovery::{Plan, RecoveryError, RecoveryFiles, Stage, Survey, check_split};
 use mailrook_types::{NodeRole, ShardId};
@@ -60,6 +59,9 @@ pub struct RecoverArguments {
     /// Go on without what only a backup has: keep a new or cloned site, or empty a lost shard
     #[arg(long)]
     start_afresh: bool,
+    /// Go on from damaged tables, for a shard that has neither an intact replica nor a backup
+    #[arg(long, conflicts_with_all = ["keep", "key", "start_afresh"])]
+    accept_damage: bool,
     /// Say what has happened and what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -197,7 +199,10 @@ impl Recover<'_> {
             let survey = Survey::take(channel.agent(), &self.named).await?;
             survey.check_lost().map(|()| survey)
         });
-        survey.map_err(to_cli)
+        let mut survey = survey.map_err(to_cli)?;
+        survey.accepts_damage = self.arguments.accept_damage;
+        survey.yielded = self.files.yielded_to();
+        Ok(survey)
     }
 
     /// Returns the plan that the survey calls for; `None` if the nodes need none.
@@ -208,31 +213,38 @@ impl Recover<'_> {
         summary: &mut Summary<'_>,
     ) -> Result<Option<Plan>, CliError> {
         let mut groups = survey.groups();
-        groups.extend(backup.own_groups());
+        // A directory that stays does not know the backup's other shards, whose mail a merge adds.
+        if survey.needs_recovery(ShardId::META) {
+            groups.extend(backup.own_groups());
+        }
+        let former = former_groups(&self.files.store);
+        if survey.directory().is_none() {
+            groups.extend(former.keys());
+        }
         groups.retain(|shard| survey.needs_recovery(*shard));
         let can_start_afresh = |shard| self.arguments.start_afresh && shard != ShardId::META;
         let has_source = |shard: &ShardId| {
             survey.best_replica(*shard).is_some()
                 || backup.own_groups().contains(shard)
+                || former.get(shard).is_some_and(Option::is_some)
                 || can_start_afresh(*shard)
         };
         let (groups, sourceless): (BTreeSet<ShardId>, BTreeSet<_>) =
             groups.into_iter().partition(has_source);
         if sourceless.contains(&ShardId::META) {
             return Err(refused(format!(
-                "no node that answers has an intact account directory. {}{} Nothing was changed",
-                backup.advice(),
-                self.former_tables_note()
+                "no node that answers has an intact account directory. {} Nothing was changed",
+                backup.advice()
             )));
         }
         // The other node would return only to give up the last replica of these.
         if survey.pair().is_some() && !groups.is_empty() && !sourceless.is_empty() {
             return Err(refused(format!(
-                "the standby cannot take over, because it has no complete copy of {}. {}{} Nothing \
+                "this node cannot go on alone, because it has no complete copy of {}. Try to start the \
+                 other one. {} As a last resort, add --accept-damage or --start-afresh. Nothing \
                  was changed",
                 list_shards(&Vec::from_iter(sourceless)),
-                backup.advice(),
-                self.former_tables_note()
+                backup.advice()
             )));
         }
         summary.unavailable = sourceless;

@@ -2,7 +2,7 @@
 
 use mailrook_admin_cli::CliError;
 use mailrook_recovery::{PairPlan, Plan, Survey, check_split, describe_left, keep_node};
-use mailrook_types::Timestamp;
+use mailrook_types::{ShardId, Timestamp};
 
 use crate::{GO_AHEAD, Recover, channel::Channel, summary::Summary, to_cli};
 
@@ -20,19 +20,6 @@ impl Recover<'_> {
             self.runtime.block_on(keep_node(channel.agent(), name)).map_err(to_cli)?;
         }
         summary.finish()
-    }
-
-    /// Says where a node that has returned keeps the mail that a recovery cannot use.
-    pub(crate) fn former_tables_note(&self) -> String {
-        if !self.files.has_returned() {
-            return String::new();
-        }
-        format!(
-            " If this node has not caught up since its return, try to start the other one. This \
-             node's earlier mail is in {}, below `unmerged`, `merged` and `groups/*/staging`: keep \
-             a copy of that directory.",
-            self.files.store.display()
-        )
     }
 
     /// Lists what the merges of returned nodes have left, and has `status` forget it. A run that has
@@ -65,8 +52,20 @@ pub(crate) fn describe_pair(survey: &Survey<'_>, plan: &Plan, pair: PairPlan) ->
              is lost, unless {absent} has taken over."
         );
     }
+    let directory = survey.latest_replica(ShardId::META);
+    if directory.is_some_and(|(_, replica)| replica.voters.contains(&pair.stays)) {
+        return format!(
+            "{stays} restarts, and goes on without its standby {absent}. If that has taken over, its new \
+             mail is missing until it returns, and is merged."
+        );
+    }
     let latest = plan.groups.iter().filter_map(|shard| survey.latest_replica(*shard));
     let latest = Timestamp(latest.map(|(_, replica)| replica.log_time_ms).max().unwrap_or(0));
+    if plan.groups.iter().any(|shard| survey.best_replica(*shard).is_none()) {
+        return format!(
+            "{stays} takes over as the primary, and restarts. It has not caught up with {absent}."
+        );
+    }
     let synced = survey.nodes.get(&pair.stays).and_then(|node| node.synced);
     // The latest entry of one group says nothing about the others.
     let doubt = match synced {

@@ -1,13 +1,18 @@
 //! The backup that a recovery can draw on.
 
-use std::{collections::BTreeMap, sync::mpsc, thread, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
 use mailrook_admin_cli::CliError;
 use mailrook_backup::{BackupCatalog, BackupError, BackupReader, BackupTarget, Site, sites};
 use mailrook_backup_service::{backed_up_cluster, configured_access};
 use mailrook_cluster::LogAnchor;
-use mailrook_store_api::meta::meta_query;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_store_api::meta::{meta_list, meta_query};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 
 use crate::Recover;
 use mailrook_restore::{
@@ -108,6 +113,14 @@ impl SiteBackup {
     pub(crate) fn foreign_groups(&self) -> Vec<ShardId> {
         let foreign = self.opened.as_ref().filter(|site| !site.is_own);
         foreign.map(|site| site.source.shards()).unwrap_or_default()
+    }
+
+    /// True if this cluster's backup has removed one of these nodes, in a recovery that they lack.
+    pub(crate) fn has_removed(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let read =
+            |of: &OpenedSite| DirectoryState::salvage(&of.source, |of| of.list(meta_list::nodes()));
+        let known = self.own().and_then(|site| read(site).ok()).unwrap_or_default();
+        known.iter().any(|of| nodes.contains(&of.id) && !of.is_member())
     }
 
     /// Time up to which the opened backup is complete.

@@ -6,7 +6,7 @@ use mailrook_admin_cli::{CliError, human_bytes};
 use mailrook_backup::NextSite;
 use mailrook_cluster::{
     DataDirImport, FileSystemFreeSpace, FreeSpaceSource, ImportPosition, ImportedEntry, LogAnchor,
-    ReplicaReport, import_folder,
+    ReplicaReport, former_groups, import_folder,
 };
 use mailrook_recovery::{Decision, GroupDecision, GroupSource as Origin, Plan, Survey};
 use mailrook_recovery_state::{AbandonedHistory, ForkCandidate};
@@ -50,21 +50,38 @@ impl Sources<'_> {
         let (mut decision, mut restored) = (Decision::default(), Vec::new());
         let ends = self.backup.ends(self.plan.groups.iter().copied().collect());
         let (mut forks, mut anchors) = (BTreeMap::new(), BTreeMap::new());
+        let former = self.command.former_sources(self.backup);
+        let is_disowned = self.backup.has_removed(&self.plan.survivors);
         summary.held.clear();
         for shard in self.plan.groups.iter().copied() {
             let end = ends.as_ref().map(|ends| ends.get(&shard));
             let last = end.flatten().map(|(last, _)| *last);
             anchors.extend(last.map(|last| (shard, last)));
             let best = self.survey.best_replica(shard).filter(|_| !self.plan.replaces_site);
+            // The backup may have a recovery that no node knows of.
+            let backed_up = last.map_or(0, |last| last.term);
             let Some((node, replica)) = best else {
-                restored.push(shard);
+                if former.contains(&shard) && !self.plan.replaces_site {
+                    let group = self.survey.reinstate(shard, backed_up);
+                    decision.groups.insert(shard, group);
+                    forks.extend((end != Some(None)).then_some((shard, Vec::new())));
+                } else {
+                    restored.push(shard);
+                }
                 continue;
             };
             let mut replayed = None;
             if end.is_none() || !has_entry(self.command, self.survey, (node, replica), last)? {
-                replayed = self.replay(replica, summary)?;
+                // The backup is merged instead if it has removed a survivor, or if the replica is a
+                // primary's, which may alone have acknowledged entries.
+                let stays =
+                    is_disowned || self.plan.pair.is_some() && replica.voters.contains(&node);
+                if !stays {
+                    replayed = self.replay(replica, summary)?;
+                }
                 // A replica that is newer than the backup has served since they parted.
-                let is_older = end.flatten().is_some_and(|end| replica.log_time_ms <= end.1);
+                let is_older =
+                    !stays && end.flatten().is_some_and(|end| replica.log_time_ms <= end.1);
                 if replayed.is_none() && is_older && self.backup.own().is_some() {
                     restored.push(shard);
                     continue;
@@ -75,7 +92,7 @@ impl Sources<'_> {
             }
             let (mut group, sent) = match replayed {
                 Some((group, last)) => (group, Some(last)),
-                None => (self.own_replica(shard)?, None),
+                None => (self.own_replica(shard, backed_up)?, None),
             };
             anchors.insert(shard, sent.unwrap_or(replica.applied_entry));
             let continued = self.survey.continue_group(shard, &mut group, sent);
@@ -95,8 +112,8 @@ impl Sources<'_> {
         Ok(decision)
     }
 
-    fn own_replica(&self, shard: ShardId) -> Result<GroupDecision, CliError> {
-        let group = self.survey.choose(shard).map_err(to_cli)?;
+    fn own_replica(&self, shard: ShardId, backed_up: u64) -> Result<GroupDecision, CliError> {
+        let group = self.survey.choose(shard, backed_up).map_err(to_cli)?;
         group.ok_or_else(|| refused(format!("shard {shard} has no intact replica")))
     }
 
@@ -114,7 +131,7 @@ impl Sources<'_> {
         if applied.index == 0 || !source.shards().contains(&shard) {
             return Ok(None);
         }
-        let mut group = self.own_replica(shard)?;
+        let mut group = self.own_replica(shard, 0)?;
         let mut send = |entries| {
             let sent = self.survey.send_entries(shard, &mut group, entries);
             self.command.runtime.block_on(sent).map_err(failed)
@@ -164,10 +181,14 @@ impl Sources<'_> {
         let site = self.backup.opened.as_ref().filter(|site| site.is_own != plan.replaces_site);
         let backed_up = site.map(|site| site.source.shards()).unwrap_or_default();
         let may_be_empty = |shard: &ShardId| {
-            *shard != ShardId::META && (command.arguments.start_afresh || site.is_some())
+            let is_unused = plan.replaces_site || self.survey.latest_replica(*shard).is_none();
+            *shard != ShardId::META
+                && (command.arguments.start_afresh || site.is_some() && is_unused)
         };
         if !shards.iter().all(|shard| backed_up.contains(shard) || may_be_empty(shard)) {
-            return Err(refused("the recovery that has begun needs the backup: add --key"));
+            return Err(refused(
+                "the recovery that has begun needs the options that it began with, such as --key",
+            ));
         }
         let target = command.files.restored(plan.id);
         // A finished import has lost its list of losses.
@@ -201,7 +222,7 @@ impl Sources<'_> {
         }
         let decide = |shard: &ShardId| {
             let term = import.group(*shard).map_or(0, |group| group.term());
-            let (node, term) = (self.survey.local, term.max(self.survey.term(*shard)));
+            let (node, term) = (self.survey.local, self.survey.term(*shard, term));
             let start = site.and_then(|site| site.source.position(*shard).ok());
             let first_commands = self.survey.unseen_skips(*shard, start.map_or(0, |at| at.term));
             (*shard, GroupDecision { node, source: Origin::Restored, term, first_commands })
@@ -255,6 +276,14 @@ impl Sources<'_> {
 }
 
 impl Recover<'_> {
+    /// Lists the groups that go on from this node's former tables if they have no replica. The backup is
+    /// newer, and unmerged tables are then merged into it.
+    pub(crate) fn former_sources(&self, backup: &SiteBackup) -> Vec<ShardId> {
+        let (mut all, backed_up) = (former_groups(&self.files.store), backup.own_groups());
+        all.retain(|shard, tables| tables.is_some() && !backed_up.contains(shard));
+        all.into_keys().collect()
+    }
+
     /// Refuses to restore groups that do not fit on this machine.
     pub(crate) fn check_space(
         &self,

@@ -103,8 +103,9 @@ impl<'a> Summary<'a> {
         if !plan.old_copies.is_empty() {
             self.say(&describe_revert(survey, plan));
         }
-        let is_plain =
-            pair.is_some() && backup.own().is_none() && !self.command.arguments.start_afresh;
+        let is_plain = pair.is_some()
+            && backup.own().is_none()
+            && plan.groups.iter().all(|shard| survey.best_replica(*shard).is_some());
         if !plan.groups.is_empty() && !is_plain {
             self.announce_groups(survey, plan, backup);
         } else if !plan.groups.is_empty() && backup.repository.is_some() {
@@ -167,6 +168,28 @@ impl<'a> Summary<'a> {
                 survey.names(&nodes)
             ));
         }
+        let is_damaged = |shard: &ShardId| best(shard).is_some_and(|(_, of)| !of.is_intact());
+        let damaged = Vec::from_iter(kept.into_iter().filter(is_damaged));
+        if !damaged.is_empty() {
+            self.say(&format!(
+                "THE TABLES ARE DAMAGED for {}: some mail may be unreadable.",
+                describe(&damaged)
+            ));
+        }
+        let former = self.command.former_sources(backup);
+        let (former, rest): (Vec<ShardId>, Vec<_>) =
+            rest.into_iter().partition(|of| former.contains(of));
+        if !former.is_empty() {
+            let later = match plan.pair {
+                Some(_) => "is missing until the other node returns, and is merged",
+                None => "IS LOST, unless a backup has it",
+            };
+            self.say(&format!(
+                "No node has a current copy of {}. This node goes on from the copy that it had before \
+                 its return, and later mail {later}.",
+                describe(&former)
+            ));
+        }
         if !rest.is_empty() {
             let remedy = match backup.own() {
                 Some(_) => "It will be restored from the backup.",
@@ -175,7 +198,10 @@ impl<'a> Summary<'a> {
             self.say(&format!("No node has an intact copy of {}. {remedy}", describe(&rest)));
         }
         let latest = plan.groups.iter().filter_map(|shard| survey.latest_replica(*shard));
-        let latest = Timestamp(latest.map(|(_, of)| of.log_time_ms).max().unwrap_or(0)).rfc3339();
+        let latest = latest.map(|(_, of)| of.log_time_ms).max().filter(|ms| *ms > 0);
+        let latest = latest
+            .map(|ms| format!("The nodes' last change is from {}. ", Timestamp(ms).rfc3339()));
+        let latest = latest.unwrap_or_default();
         self.say(&match (backup.own().and(backup.time()), &backup.repository) {
             (Some(time), _) => format!(
                 "The backup adds what the nodes lack, up to {}. Anything later that no remaining \
@@ -183,8 +209,8 @@ impl<'a> Summary<'a> {
                 time.rfc3339()
             ),
             (None, repository) => format!(
-                "The nodes' last change is from {latest}. Without reading a backup, there is no way to know \
-                 what they lack: mail may be lost, and revoked passwords may work again.{}",
+                "{latest}Without reading a backup, there is no way to know \
+                 what the nodes lack: mail may be lost, and revoked passwords may work again.{}",
                 if repository.is_some() && backup.opened.is_none() {
                     " Add --key, now or later, to take what the backup has."
                 } else {
@@ -238,7 +264,8 @@ impl<'a> Summary<'a> {
         if !self.unavailable.is_empty() {
             return Some(format!(
                 "no node has an intact copy of {}. Add --key, and if need be --from, to restore it \
-                 from a backup. Without one, --start-afresh gives up all its mail",
+                 from a backup. Without one, --accept-damage goes on from a damaged copy that still opens, \
+                 and --start-afresh gives up all its mail",
                 describe(&Vec::from_iter(self.unavailable.iter().copied()))
             ));
         }
@@ -260,7 +287,8 @@ fn describe_revert(survey: &Survey<'_>, plan: &Plan) -> String {
     let old = survey.names(&plan.old_copies);
     let source =
         survey.best_replica(ShardId::META).filter(|_| plan.groups.contains(&ShardId::META));
-    match source.is_some_and(|(node, _)| plan.old_copies.contains(&node)) {
+    let source = source.map(|(node, _)| node).or(plan.pair.map(|pair| pair.stays));
+    match source.is_some_and(|node| plan.old_copies.contains(&node)) {
         false => format!("Reverted to an earlier state, and to be brought up to date: {old}."),
         true => format!(
             "Reverted to an earlier state, but in service since: {old}. That data stays. Each other \

@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use mailrook_admin_api::{AdminRequest, RestoredSubject, counted};
+use mailrook_admin_api::{AdminRequest, RestoredSubject, counted, restore_origin};
+use mailrook_directory::restored::origin_setting;
 use mailrook_restore::{
     account::AccountRestore,
     account_report::AccountReport,
@@ -20,10 +21,10 @@ use mailrook_restore::{
 };
 use mailrook_restore_plan::{LiveMail, PRIVATE_FOLDER, Rules, first_new_id};
 use mailrook_store_api::{
-    meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list},
+    meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
     shard::MailboxInfo,
 };
-use mailrook_types::{Address, Domain, MailboxId, MailboxName, MessageId};
+use mailrook_types::{AccountId, Address, Domain, MailboxId, MailboxName, MessageId};
 
 use crate::{
     MergeReport,
@@ -129,7 +130,7 @@ impl<'a> AccountMerge<'a> {
     ) -> Result<(), RestoreError> {
         let restore = self.restore;
         let (destination, is_taken) = match restore.live.locate(record, restore.server) {
-            Err(RestoreError::Refused(_)) => (None, true),
+            Err(RestoreError::Refused(_)) => (self.original_of(record)?, true),
             located => (located?, false),
         };
         restore.observer.progress(&format!("{}: reading its mail", record.address));
@@ -157,6 +158,15 @@ impl<'a> AccountMerge<'a> {
                 false => Ok(()),
             }
         })
+    }
+
+    /// Finds the site's account from which the history has recreated this one, in a merge of its own.
+    fn original_of(&self, record: &AccountRecord) -> Result<Option<Address>, RestoreError> {
+        let id = self.restore.live.account(&record.address).and_then(|of| AccountId::parse(&of.id));
+        let Some(live) = id.and_then(|id| self.access.accounts.get(&id)) else { return Ok(None) };
+        let link = origin_setting(&restore_origin(live.id, live.created));
+        let copy = self.past.at_end.read(meta_query::setting(link))?;
+        Ok((copy == Some(record.id.to_string().into_bytes())).then(|| live.address.clone()))
     }
 
     /// Repeats the removals, and adds the new messages and the kept mail.

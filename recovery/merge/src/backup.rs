@@ -43,6 +43,10 @@ impl BackupMerge<'_> {
             let fork = match found.get(&ShardId::META) {
                 // The shard was created after the fork.
                 Some(Fork::At(point)) if !point.source.shards().contains(&shard) => Fork::Unknown,
+                // It may have been.
+                Some(Fork::Unknown) if history.forks.keys().all(|known| *known < shard) => {
+                    Fork::Unknown
+                }
                 _ => Fork::find(end, history, shard)?,
             };
             if shard != ShardId::META {

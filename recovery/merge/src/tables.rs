@@ -91,10 +91,8 @@ impl HistoryMerger for TableMerger {
             let is_end = fork.position == end.0[shard].position;
             (*shard, ForkPoint { state, time: Timestamp(fork.position.time_ms), is_end })
         });
-        let shared = match cause {
-            ForkCause::Takeover => state,
-            ForkCause::Revert => end,
-        };
+        // Without a fork, all of the site's grants that these tables lack count as revoked.
+        let shared = if state.0.contains_key(&ShardId::META) { state } else { end };
         let history = History {
             end,
             forks: forks.collect(),

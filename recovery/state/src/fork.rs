@@ -15,7 +15,7 @@ const IN_BACKUP: Setting<'static, Vec<AbandonedHistory>> =
 const ON_NODE: Setting<'static, StoredPrimary> =
     Setting::new(SETTING_FORMER_PRIMARY, Codec::VERSIONED);
 
-/// The backup service's records of rollbacks, by repository. Only that service writes them.
+/// The backup service's records of rollbacks, by repository.
 const ROLLBACKS: Setting<'static, BTreeMap<String, SkipProgress>> =
     Setting::new("backup-rollbacks", Codec::JSON);
 
@@ -64,11 +64,26 @@ struct StoredPrimary {
 }
 
 /// Part of the record of a rollback.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct SkipProgress {
     history_end_ms: Option<i64>,
     is_skip_complete: bool,
+    #[serde(flatten)]
+    rest: serde_json::Map<String, serde_json::Value>,
+}
+
+/// Has the backup service judge again whether this site is a clone.
+///
+/// # Errors
+/// Fails if the directory is unavailable.
+pub async fn unmark_clone(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+    let reset = |mut all: Option<BTreeMap<String, SkipProgress>>| {
+        let stages = all.iter_mut().flatten().filter_map(|(_, of)| of.rest.get_mut("stage"));
+        stages.filter(|stage| **stage == "cloned").for_each(|stage| *stage = "absent".into());
+        Ok::<_, StoreError>(all)
+    };
+    ROLLBACKS.update(directory, reset).await.map(drop)
 }
 
 impl AbandonedHistory {

@@ -14,6 +14,9 @@ use crate::{StoreClient, stalled_calls::MovedAccountStallTracker};
 /// maximum bounds the delay in noticing that the move has finished.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(20));
 
+/// Number of retries after which a call checks that a move explains the delay: about half a second.
+const RETRIES_PER_SEARCH: u32 = 30;
+
 /// Backoff state of one call that waits for a move.
 pub(crate) struct MoveWait {
     deadline: Instant,
@@ -59,24 +62,21 @@ impl StoreClient {
         move_wait: &mut MoveWait,
     ) -> Result<(), StoreError> {
         move_wait.observe_account(self, account);
-        let mut asked = None;
         loop {
-            if let Err(error) = move_wait.wait("the account is").await {
-                if let Some(shard) = asked {
-                    self.recover_unrecorded_move(account, shard).await;
-                }
-                return Err(error);
-            }
+            move_wait.wait("the account is").await?;
             self.inner.placement.mark_stale(account);
             // The caller reports that the account was removed.
             let Some(shard) = self.shard_of(account).await? else {
                 return Ok(());
             };
             let call = shard_query::account_move_progress(account);
-            asked = Some(shard);
+
             let progress = self.inner.groups.read_shard(shard, &call).await?;
             if progress.is_none_or(|progress| progress.stage.is_served()) {
                 return Ok(());
+            }
+            if move_wait.retries.is_multiple_of(RETRIES_PER_SEARCH) {
+                self.recover_unrecorded_move(account, shard).await;
             }
         }
     }

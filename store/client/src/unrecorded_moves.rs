@@ -1,7 +1,7 @@
 //! Recovery of accounts that are not on the shard that the directory names.
 //!
 //! The directory or that shard was recovered from a replica older than a move. A client that finds
-//! the account missing, or times out waiting for it, looks for the shard that has it, and requests
+//! the account missing, or keeps waiting for it, looks for the shard that has it, and requests
 //! a move there. The mover puts the newest copy into service, and corrects the directory.
 
 use std::time::Duration;

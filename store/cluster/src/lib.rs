@@ -41,7 +41,7 @@ pub use node::{
     ImportError, ImportPosition, ImportStage, ImportedEntry, LogAnchor, Node, NodeEnvironment,
     NodeOpenError, NodeOptions, NodeStatus, Pair, PairState, PartIdentity, QuorumRecovery,
     ReplicaGarbage, ReplicaReport, RestoredPart, StateMachineFactory, SurvivingReplica,
-    import_folder,
+    former_groups, import_folder,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use unfreed_ledger::UnfreedMail;

@@ -10,8 +10,8 @@
 //! ([`PeerGenerations`]).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -342,6 +342,24 @@ impl MemberList {
             }
         }
         known
+    }
+
+    /// Adds a node that it lacks, if that has advertised an address, and returns the address. The node
+    /// has joined since the time to which this one was reverted.
+    pub fn add_unknown(&self, id: NodeId) -> Option<String> {
+        let (address, mut nodes) = (self.address_book.address(id)?, self.nodes.lock());
+        let Entry::Vacant(entry) = nodes.members.entry(id) else { return None };
+        let name = id.to_string();
+        let known = MemberInfo { name, address, removed: false, generation: 0, storeless: false };
+        Some(entry.insert(known).address.clone())
+    }
+
+    /// Lets the node whose cluster directory is `folder` admit old copies, from its next start on.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be removed.
+    pub fn forget_generations(folder: &Path) -> Result<(), FileError> {
+        files::remove(&folder.join(PEER_GENERATIONS_FILE))
     }
 
     /// Treats nodes as removed until this process ends.

@@ -180,7 +180,13 @@ impl SlotMover {
     }
 
     async fn hand_over(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
-        self.shard_step(moved.to, moved, SlotMoveStep::Begin).await?;
+        match self.shard_step(moved.to, moved, SlotMoveStep::Begin).await {
+            Err(SlotMoveInterruption::TakenOver(_)) if !moved.finished => {
+                self.drop_unrecorded_slots(moved).await?;
+                self.shard_step(moved.to, moved, SlotMoveStep::Begin).await?;
+            }
+            begun => begun?,
+        }
         let fenced = Instant::now();
         self.shard_step(moved.from, moved, SlotMoveStep::Fence).await?;
         self.copy(moved).await?;
@@ -195,6 +201,21 @@ impl SlotMover {
             fenced_ms = fenced.elapsed().as_millis(),
             "moved slots to another shard"
         );
+        Ok(())
+    }
+
+    /// Takes slots from the target that it got in a move which a recovered directory has lost. The steps
+    /// have the preceding ID, so a shard that has seen this move or a later one refuses them.
+    async fn drop_unrecorded_slots(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
+        for slot in &moved.slots {
+            let earlier = SlotMove { id: moved.id - 1, slots: vec![*slot], ..moved.clone() };
+            for step in [SlotMoveStep::Fence, SlotMoveStep::Drop] {
+                match self.shard_step(moved.to, &earlier, step).await {
+                    Err(SlotMoveInterruption::TakenOver(_)) => break,
+                    done => done?,
+                }
+            }
+        }
         Ok(())
     }
 

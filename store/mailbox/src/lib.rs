@@ -86,4 +86,6 @@ pub use replay::{
 pub use state_machine::ShardStateMachine;
 pub use stored_chunk::{chunk_part_keys, get as read_stored_chunk};
 pub use table_index::has_table_index;
-pub use uid_reuse::{mailboxes_with_uids_since, serves_account, skip_count};
+pub use uid_reuse::{
+    mailboxes_with_new_uids, mailboxes_with_uids_since, serves_account, skip_count,
+};

@@ -1,9 +1,10 @@
-//! Mailboxes that assigned UIDs between a rollback and its detection. Clients may know other
-//! messages by those UIDs, so UIDVALIDITY must grow (RFC 9051 §2.3.1.1). POP3 UIDLs derive from it.
+//! Mailboxes that assigned UIDs between a rollback and its detection, or in entries that another leader
+//! may have replaced. Clients may know other messages by those UIDs, so UIDVALIDITY must grow
+//! (RFC 9051 §2.3.1.1). POP3 UIDLs derive from it.
 
-use std::ops::ControlFlow;
+use std::{collections::BTreeSet, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
+use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, WriteOp, prefix_end};
 use mailrook_types::{AccountId, MailboxId, UidValidity};
 
 use crate::{
@@ -44,6 +45,30 @@ pub fn mailboxes_with_uids_since(
             if last_saved_ms(view, account, mailbox)? > Some(since_ms) {
                 found.push((account, mailbox));
             }
+        }
+    }
+    Ok(found)
+}
+
+/// Lists the mailboxes in which `writes` assign UIDs.
+pub fn mailboxes_with_new_uids(
+    before: &dyn ReadView,
+    writes: &KvWriteBatch,
+) -> Result<BTreeSet<(AccountId, MailboxId)>, KvError> {
+    let mut found = BTreeSet::new();
+    for (space, key, write) in writes.iter() {
+        let Some(id) = key.strip_prefix(&[key::ACCOUNT]).and_then(<[u8]>::first_chunk) else {
+            continue;
+        };
+        let account = AccountId(u64::from_be_bytes(*id));
+        if space == KeySpace::Index
+            && *write != WriteOp::Delete
+            && key::account_table_of(account, key) == Some(account_table::INDEX)
+            && before.get(space, key)?.is_none()
+            // A move that copies the account here assigns none.
+            && serves_account(before, account)?
+        {
+            found.insert((account, key::mailbox_and_uid(account, key)?.0));
         }
     }
     Ok(found)
@@ -130,6 +155,32 @@ mod tests {
         assert!(found(&world).is_empty());
         world.append(1);
         assert_eq!(found(&world), [(ACCOUNT, INBOX)]);
+    }
+
+    #[test]
+    fn only_writes_that_add_a_message_assign_uids() {
+        let mut world = World::new();
+        world.create("other").unwrap();
+        world.append(2);
+        let before = world.store.snapshot();
+        let found = |world: &World| {
+            let (after, mut writes) = (world.store.snapshot(), KvWriteBatch::default());
+            let all = after.scan(
+                KeySpace::Index,
+                &[],
+                &[0xff],
+                ScanDirection::Forward,
+                &mut |key, value| {
+                    writes.put(KeySpace::Index, key.to_vec(), value.to_vec());
+                    ControlFlow::Continue(())
+                },
+            );
+            all.and_then(|()| mailboxes_with_new_uids(&before, &writes)).unwrap()
+        };
+        world.flag("2", SystemFlags::DELETED);
+        assert!(found(&world).is_empty());
+        world.append(1);
+        assert_eq!(found(&world), [(ACCOUNT, INBOX)].into());
     }
 
     #[test]

@@ -112,7 +112,7 @@ impl Scenario {
         self.observe(TWO);
     }
 
-    /// Continues a shard from a replica with `kept` entries, as `cluster recover` does.
+    /// Continues a shard from a replica with `kept` entries, as `recover` does.
     fn recover(&mut self, shard: ShardId, kept: usize) {
         if kept < self.cluster.groups[&shard].log.len() {
             self.archive();
@@ -135,9 +135,11 @@ impl Scenario {
             time_ms,
             command: Bytes::new(),
         });
-        if shard != ShardId::META {
-            group.apply(time_ms, ShardCommand::SkipNumbers.encode());
-        }
+        let skip = match shard {
+            ShardId::META => MetaCommand::SkipIds { by: 1 }.encode(),
+            _ => ShardCommand::SkipNumbers.encode(),
+        };
+        group.apply(time_ms, skip);
         self.replicated.insert(shard, group.log.len());
         let purged = self.below(self.archived[&shard].min(kept) + 1);
         self.archived.insert(shard, purged);
@@ -383,6 +385,28 @@ fn timelines_are_not_spliced_if_the_fork_is_missing() {
         Ok((counts.sum::<usize>(), state.replay.problems.len()))
     });
     assert_eq!(salvaged.unwrap(), (7, 1));
+}
+
+#[test]
+fn recovery_of_a_reverted_shard_begins_its_timeline_after_the_abandoned_one() {
+    let mut scenario = Scenario::new(0);
+    (0..3).for_each(|_| scenario.deliver(0));
+    scenario.archive();
+    let shard = scenario.accounts[0].shard;
+    let kept = scenario.replicated[&shard];
+    scenario.cluster.time_ms += 60_000;
+    let (group, now_ms) =
+        (scenario.cluster.groups.get_mut(&shard).unwrap(), scenario.cluster.time_ms);
+    group.log.truncate(kept);
+    group.apply(now_ms, ShardCommand::Tick.encode());
+    scenario.recover(shard, kept + 1);
+    scenario.archived.insert(shard, kept + 1);
+    scenario.archive();
+    let place = (shard, scenario.accounts[0].id);
+    let count = AccountState::salvage(&scenario.open(now_ms), place, None, |state| {
+        Ok(state.contents()?.iter().map(|of| of.messages.len()).sum::<usize>())
+    });
+    assert_eq!(count.unwrap(), 3);
 }
 
 #[test]

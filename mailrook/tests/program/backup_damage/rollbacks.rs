@@ -45,7 +45,7 @@ impl Site {
     }
 
     /// Waits for the new timeline, checks its backup, and follows the advice of `status`.
-    fn restore_abandoned_mail(&self, options: &[&str]) {
+    fn restore_abandoned_mail(&self) {
         until_reported(self.node(), "New mail is not backed up");
         let last = self.status()["last"].clone();
         for command in ["verify", "create", "prune"] {
@@ -56,7 +56,7 @@ impl Site {
         self.expect_complete(&self.key);
         let advice = until_reported(self.node(), "Mail that it lost is still in the backup");
         assert!(advice.contains("`mailrook recover --key backup.key`"), "{advice}");
-        self.node().done(&[&["recover", "--key", &self.key, "--yes"], options].concat());
+        self.node().done(&["recover", "--key", &self.key, "--yes"]);
     }
 }
 
@@ -107,7 +107,7 @@ fn check_rollback(mut site: Site) {
     assert!(site.inboxes("UIDNEXT")[1] > next[1]);
     // The log grows past the archive.
     site.add_mail();
-    site.restore_abandoned_mail(&[]);
+    site.restore_abandoned_mail();
     assert_eq!(site.inboxes("MESSAGES"), [7, 6, 6, 6]);
     assert_eq!(site.inboxes("UIDVALIDITY"), renewed);
     wait_until(TIMEOUT, "the end of the warning", || {
@@ -168,9 +168,8 @@ fn second_recovery_from_another_replica_gets_its_own_timeline() {
     for node in &mut site.machines.nodes {
         node.kill();
     }
-    let recover = ["cluster", "recover", "--all", "--yes-lose-mail"];
-    site.node().done(&recover);
-    site.serve();
+    site.machines.nodes[0].serve();
+    site.node().retry(&["recover", "--lost", "n2,n3", "--yes"]);
     site.wait_for_snapshot_after(&last);
     site.add_mail();
     let next = site.inboxes("UIDNEXT");
@@ -178,9 +177,10 @@ fn second_recovery_from_another_replica_gets_its_own_timeline() {
 
     site.machines.nodes.swap(0, 1);
     site.mail.truncate(kept);
-    site.node().done(&recover);
-    site.serve();
-    site.restore_abandoned_mail(&["--lost", "n1,n3"]);
+    site.machines.nodes[0].serve();
+    site.node().retry(&["recover", "--lost", "n1,n3", "--yes"]);
+    site.node().until_status("`mailrook recover --key backup.key`");
+    site.node().done(&["recover", "--key", &site.key, "--yes"]);
     assert_eq!(site.inboxes("MESSAGES"), [4; 4]);
     assert!(site.inboxes("UIDNEXT")[0] > next[0]);
 }

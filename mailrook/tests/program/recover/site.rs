@@ -311,7 +311,7 @@ pub fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
-fn number_after(text: &str, label: &str) -> u64 {
+pub fn number_after(text: &str, label: &str) -> u64 {
     let (_, rest) = text.split_once(label).expect(text);
     rest.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap()
 }

@@ -2,12 +2,14 @@
 //! nodes have served without it.
 //!
 //! ```text
-//! unmerged/SHARD/   a group's directory, with its whole log applied; `damaged` marks it for the quarantine
-//! merged/SHARD/     the same, until its tables become the staging store of the group's new replica
+//! unmerged/SHARD/   a group's directory, with its whole log applied; `damaged` marks it for the quarantine,
+//!                   and `empty` as having no state
+
+//! merged/SHARD/     the same, until the group's new replica has caught up from a checkpoint of it
 //! ```
 //!
 //! They are no replicas, so nothing serves, scrubs or drops them. While `unmerged` exists, the node
-//! takes no replica. Each step can be repeated after a crash.
+//! takes no replica. A group that has lost all its replicas can be recovered from them. Each step can be repeated after a crash.
 
 use std::{
     collections::BTreeMap,
@@ -30,6 +32,7 @@ use crate::{
 const UNMERGED: &str = "unmerged";
 const MERGED: &str = "merged";
 const DAMAGED: &str = "damaged";
+const EMPTY: &str = "empty";
 
 /// Unmerged tables of one group.
 pub struct FormerTables {
@@ -39,7 +42,49 @@ pub struct FormerTables {
     pub is_damaged: bool,
 }
 
+/// Lists the groups that the data directory at `root` has given up and not replaced yet, each with its
+/// latest former tables that are whole.
+pub fn former_groups(root: &Path) -> BTreeMap<ShardId, Option<PathBuf>> {
+    let mut all = BTreeMap::<_, Option<_>>::new();
+    for (shard, path) in [UNMERGED, MERGED].iter().flat_map(|stage| list(&root.join(stage))) {
+        let known = all.entry(shard).or_default();
+        *known = known.take().or(is_whole(&path).then_some(path));
+    }
+    all
+}
+
+fn is_whole(folder: &Path) -> bool {
+    !folder.join(DAMAGED).exists() && !folder.join(EMPTY).exists()
+}
+
+fn list(folder: &Path) -> Vec<(ShardId, PathBuf)> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let shard = |entry: &fs::DirEntry| entry.file_name().to_str()?.parse().ok().map(ShardId);
+    entries.filter_map(|entry| Some((shard(&entry)?, entry.path()))).collect()
+}
+
 impl QuorumRecovery {
+    /// Like [`QuorumRecovery::install`], with the group's former tables.
+    ///
+    /// # Errors
+    /// Fails if files cannot be moved or written.
+    pub fn reinstate(&mut self, shard: ShardId) -> Result<(), NodeOpenError> {
+        self.install_from(shard, former_groups(self.data_dir.dir.root()).remove(&shard).flatten())
+    }
+
+    /// Has the merged tables merged again. Returns true if there are unmerged ones then.
+    ///
+    /// # Errors
+    /// Fails if files cannot be moved.
+    pub fn repeat_merge(&self) -> Result<bool, NodeOpenError> {
+        let dir = &self.data_dir.dir;
+        if !dir.has_unmerged_tables() && former_groups(dir.root()).values().any(Option::is_some) {
+            rename(&dir.root().join(MERGED), &dir.root().join(UNMERGED))?;
+            dir.sync(&[""])?;
+        }
+        Ok(dir.has_unmerged_tables())
+    }
+
     /// Applies the whole log of each replica that `is_given_up`, and drops it but for its tables.
     ///
     /// # Errors
@@ -66,10 +111,14 @@ impl QuorumRecovery {
             drop(replica);
             if !target.exists() {
                 make_dir(&dir.group_path(shard))?;
-                if let Err(error) = applied {
-                    tracing::error!(%shard, %error, "cannot apply the whole Raft log to the tables");
-                    dir.save_log(shard, &*log)?;
-                    mark_damaged(&dir.group_path(shard))?;
+                match applied {
+                    Ok(position) if position.index == 0 => mark(&dir.group_path(shard), EMPTY)?,
+                    Ok(_) => discard(&dir.former_path(MERGED, shard))?,
+                    Err(error) => {
+                        tracing::error!(%shard, %error, "cannot apply the whole Raft log to the tables");
+                        dir.save_log(shard, &*log)?;
+                        mark(&dir.group_path(shard), DAMAGED)?;
+                    }
                 }
                 rename(&dir.group_path(shard), &target)?;
                 dir.sync(&["", UNMERGED])?;
@@ -92,7 +141,7 @@ impl Node {
     /// Fails for other causes than damage.
     pub fn open_former_tables(&self) -> Result<BTreeMap<ShardId, FormerTables>, NodeOpenError> {
         let mut all = BTreeMap::new();
-        for (shard, path) in self.unmerged_paths() {
+        for (shard, path) in list(&self.inner.dir.root().join(UNMERGED)) {
             let open = |mode| GroupStateStore::open(&self.inner.state_engine, &path, shard, mode);
             let (state, is_damaged) = match open(OpenMode::Existing) {
                 Ok(state) => (Some(state), path.join(DAMAGED).exists()),
@@ -111,7 +160,7 @@ impl Node {
     /// # Errors
     /// Fails if the mark cannot be written.
     pub fn mark_former_tables_damaged(&self, shard: ShardId) -> Result<(), NodeOpenError> {
-        mark_damaged(&self.inner.dir.former_path(UNMERGED, shard))
+        mark(&self.inner.dir.former_path(UNMERGED, shard), DAMAGED)
     }
 
     /// Lets the node create a group with the number of one that only its former history had. The call
@@ -134,43 +183,57 @@ impl Node {
         if !dir.has_unmerged_tables() {
             return Ok(());
         }
-        for (shard, path) in self.unmerged_paths() {
+        make_dir(&dir.root().join(MERGED))?;
+        for (shard, path) in list(&dir.root().join(UNMERGED)) {
+            let target = dir.former_path(MERGED, shard);
+            if is_whole(&path) {
+                discard(&target)?;
+                rename(&path, &target)?;
+                continue;
+            }
+            // A takeover must notice that the group is missing, unless an earlier return has left it.
+            if !target.exists() {
+                make_dir(&target)?;
+                mark(&target, EMPTY)?;
+            }
             if path.join(DAMAGED).exists() {
                 dir.quarantine_tables(shard, &path)?;
             }
         }
-        self.delete_merged_tables()?;
-        rename(&dir.root().join(UNMERGED), &dir.root().join(MERGED))?;
+        dir.sync(&[MERGED])?;
+        remove_all(&dir.root().join(UNMERGED))?;
         dir.sync(&[""])
     }
 
-    /// Deletes the merged tables that no replica has taken. The call blocks.
+    /// Deletes the merged tables of each group whose replica has caught up. Returns true if any are
+    /// left. The call blocks.
     ///
     /// # Errors
     /// Fails if files cannot be deleted.
-    pub fn delete_merged_tables(&self) -> Result<(), NodeOpenError> {
-        let folder = self.inner.dir.root().join(MERGED);
-        if folder.exists() { remove_all(&folder) } else { Ok(()) }
+    pub fn delete_replaced_tables(&self) -> Result<bool, NodeOpenError> {
+        let (dir, mut is_left) = (&self.inner.dir, false);
+        for (shard, path) in list(&dir.root().join(MERGED)) {
+            if self.inner.group(shard).is_some_and(|of| of.state.applied_index() > 0) {
+                discard(&path)?;
+            } else {
+                is_left = true;
+            }
+        }
+        Ok(is_left)
     }
 
-    /// Moves the merged tables that no replica has taken to the quarantine. The call blocks.
+    /// Deletes the merged tables that no replica has replaced, or quarantines them if they `are_needed`.
+    /// The call blocks.
     ///
     /// # Errors
     /// Fails if files cannot be moved.
-    pub fn quarantine_merged_tables(&self) -> Result<(), NodeOpenError> {
+    pub fn remove_merged_tables(&self, are_needed: bool) -> Result<(), NodeOpenError> {
         let dir = &self.inner.dir;
-        for entry in fs::read_dir(dir.root().join(MERGED)).into_iter().flatten().flatten() {
-            if let Ok(shard) = entry.file_name().to_string_lossy().parse() {
-                dir.quarantine_tables(ShardId(shard), &entry.path())?;
-            }
-        }
-        Ok(())
-    }
-
-    fn unmerged_paths(&self) -> Vec<(ShardId, PathBuf)> {
-        let dropped = self.inner.hard_state.content().dropped_votes.into_keys();
-        let paths = dropped.map(|shard| (shard, self.inner.dir.former_path(UNMERGED, shard)));
-        paths.filter(|(_, path)| path.exists()).collect()
+        let all = list(&dir.root().join(MERGED));
+        all.iter().try_for_each(|(shard, path)| match are_needed && is_whole(path) {
+            true => dir.quarantine_tables(*shard, path),
+            false => discard(path),
+        })
     }
 }
 
@@ -183,7 +246,8 @@ impl DataDir {
     pub(super) fn seed_catch_up(&self, shard: ShardId, state: &GroupStateStore) {
         let merged = self.former_path(MERGED, shard);
         if merged.exists()
-            && let Err(error) = state.adopt_staging(&merged).and(fs::remove_dir_all(&merged))
+            && is_whole(&merged)
+            && let Err(error) = state.seed_staging(&merged)
         {
             tracing::warn!(%shard, %error, "cannot reuse the former tables for the catch-up");
         }
@@ -194,7 +258,12 @@ impl DataDir {
     }
 }
 
-fn mark_damaged(folder: &Path) -> Result<(), NodeOpenError> {
-    let path = folder.join(DAMAGED);
+/// Deletes former tables. A crash leaves no part of them that looks whole.
+fn discard(folder: &Path) -> Result<(), NodeOpenError> {
+    if folder.exists() { mark(folder, EMPTY).and_then(|()| remove_all(folder)) } else { Ok(()) }
+}
+
+fn mark(folder: &Path, name: &str) -> Result<(), NodeOpenError> {
+    let path = folder.join(name);
     replace_file(&path, b"").map_err(|source| io_error("writing", &path, source))
 }

@@ -1,6 +1,8 @@
 //! Application of a stopped replica's log to its tables, without Raft.
 
-use mailrook_kv::{ApplyError, KvError, ReadView, StateMachine, WriteOverlay};
+use mailrook_kv::{
+    ApplyError, KvError, KvWriteBatch, ReadView, StateMachine, StateView, WriteOverlay,
+};
 use openraft::EntryPayload;
 
 use super::{ImportPosition, SurvivingReplica};
@@ -53,5 +55,46 @@ impl SurvivingReplica {
             }
             self.state.commit(view.into_batch(), applied)?;
         }
+    }
+
+    /// Applies the log in memory only. `judge` gets the state at `index`, or at the applied entry if that
+    /// is later, and the writes of the entries after it. It is not called if there are none.
+    ///
+    /// # Errors
+    /// Fails if the tables or the log cannot be read.
+    pub fn try_entries_after<T: Default>(
+        &self,
+        machine: &dyn StateMachine,
+        index: u64,
+        judge: impl FnOnce(&dyn ReadView, &KvWriteBatch) -> Result<T, KvError>,
+    ) -> Result<T, ApplyError> {
+        let read = |from: u64, bytes_max| {
+            self.entries_from(from + 1, bytes_max)
+                .map_err(|error| KvError::Engine(error.to_string()))
+        };
+        if index == u64::MAX || read(index, 1)?.is_empty() {
+            return Ok(T::default());
+        }
+        let (tables, applied) = (self.state.store()?, self.state.applied());
+        let (mut last, mut time_ms) = (applied.index(), applied.time_ms);
+        let mut apply_until = |view: &mut StateView<'_>, end: u64| loop {
+            let mut entries = read(last, BATCH_BYTES)?;
+            entries.retain(|entry| entry.log_id.index <= end);
+            if entries.is_empty() {
+                return Ok::<_, ApplyError>(());
+            }
+            for entry in entries {
+                last = entry.log_id.index;
+                if let EntryPayload::Normal(command) = entry.payload {
+                    time_ms = machine.log_time_at(time_ms, command.time_ms, &command.bytes);
+                    machine.apply(view, time_ms, &command.bytes)?;
+                }
+            }
+        };
+        let mut before = WriteOverlay::new(&*tables as &dyn ReadView);
+        apply_until(&mut before, index)?;
+        let mut after = WriteOverlay::new(&before as &dyn ReadView);
+        apply_until(&mut after, u64::MAX)?;
+        Ok(judge(&before, &after.into_batch())?)
     }
 }

@@ -57,7 +57,7 @@ pub use damaged_node::DamagedNode;
 pub use disk_usage::DiskUsage;
 pub use error::NodeOpenError;
 pub use export::{CommittedEntries, CommittedEntry, ExportPosition};
-pub use former_tables::FormerTables;
+pub use former_tables::{FormerTables, former_groups};
 pub use garbage::{ErasureFailures, GarbageStatus, ReplicaGarbage};
 pub use import::{
     DataDirImport, GroupImport, ImportError, ImportPosition, ImportStage, ImportedEntry,

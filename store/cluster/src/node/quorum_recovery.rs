@@ -8,7 +8,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -97,12 +97,13 @@ impl QuorumRecovery {
     ) -> Result<(), NodeOpenError> {
         let replica = self.replica(shard)?;
         let end = replica.log_end().map_err(|error| replica.failure(error))?;
-        self.recover_after(shard, end.term, [], first_command.into_iter().collect())
+        self.recover_after(shard, end.term, [], |_, _| Ok(first_command.into_iter().collect()))
     }
 
     /// Like [`QuorumRecovery::recover`], in the first recovery after `term`, unless that has been
     /// done. The replica first takes the `batches` of consecutive entries that it lacks, which replace
-    /// its own unapplied ones if they differ.
+    /// its own unapplied ones if they differ. `first_commands` gets the index of the last entry that was
+    /// sent or applied; the fate of later ones is unknown.
     ///
     /// # Errors
     /// Fails if there is no usable replica, or if the entries do not continue its log.
@@ -111,7 +112,7 @@ impl QuorumRecovery {
         shard: ShardId,
         term: u64,
         batches: impl IntoIterator<Item = Result<Vec<ImportedEntry>, NodeOpenError>>,
-        first_commands: Vec<Bytes>,
+        first_commands: impl FnOnce(&SurvivingReplica, u64) -> Result<Vec<Bytes>, NodeOpenError>,
     ) -> Result<(), NodeOpenError> {
         let (replica, term, own) = (self.replica(shard)?, recovery_term(term), self.node_id().0);
         let end = replica.log_end().map_err(|error| replica.failure(error))?;
@@ -119,10 +120,17 @@ impl QuorumRecovery {
             check_usable(&replica, end.last, end.members.voter_ids().next().is_some())?;
             let vote = Vote { leader_id: LeaderId { term, node_id: own }, committed: true };
             let mut log = Appender::new(&replica, vote, end.last, end.time_ms);
+            let mut committed = replica.state.applied_index();
             for batch in batches {
-                batch?.into_iter().try_for_each(|entry| log.replay(entry))?;
+                for entry in batch? {
+                    committed = committed.max(entry.index);
+                    log.replay(entry)?;
+                }
                 log.write_unless_behind()?;
             }
+            // Entries that were sent in place of the replica's own leave none of those.
+            let first_commands =
+                first_commands(&replica, if log.is_appending { u64::MAX } else { committed })?;
             let voters = vec![BTreeSet::from([own])];
             let sole_member = Membership::new(voters, BTreeMap::from([(own, EmptyNode {})]));
             let sole_member = sole_member.map_err(|error| replica.failure(error))?;
@@ -143,12 +151,20 @@ impl QuorumRecovery {
     /// # Errors
     /// Fails if files cannot be moved or written.
     pub fn install(&mut self, shard: ShardId, imported: &Path) -> Result<(), NodeOpenError> {
+        self.install_from(shard, Some(DataDir::group_path_in(imported, shard)))
+    }
+
+    /// Installs the group directory `from`, unless an interrupted call has moved it already.
+    pub(super) fn install_from(
+        &mut self,
+        shard: ShardId,
+        from: Option<PathBuf>,
+    ) -> Result<(), NodeOpenError> {
         let OpenedDataDir { dir, hard_state, log, state_engine, .. } = &self.data_dir;
         let failure = |cause: String| NodeOpenError::Group { shard, cause };
         let log = log.store().map_err(|error| failure(error.to_string()))?;
         let unsaved = |source| io_error("writing", &dir.hard_state_path(), source);
-        let from = DataDir::group_path_in(imported, shard);
-        if from.exists() {
+        if let Some(from) = from.filter(|from| from.exists()) {
             if let Some(old) = self.states.remove(&shard) {
                 // Damaged tables may fail to flush.
                 drop(old.close());

@@ -70,11 +70,12 @@ impl GroupStateStore {
         open()
     }
 
-    /// Takes the closed tables in another group directory as the first staging store.
-    pub(crate) fn adopt_staging(&self, group: &Path) -> io::Result<()> {
-        let tables = super::read_current(group).map_err(io::Error::other)?;
-        fs::rename(tables, self.staging_folder())?;
-        sync_dir(&self.dir)
+    /// Makes a checkpoint of the closed tables in another group directory the first staging store.
+    pub(crate) fn seed_staging(&self, group: &Path) -> Result<(), KvError> {
+        let folder =
+            super::read_current(group).map_err(|error| KvError::Engine(error.to_string()))?;
+        let tables = Arc::clone(&self.engine).open(&folder, false)?;
+        self.create_staging(|new| tables.checkpoint(new))
     }
 
     /// Replaces the staging store, which must be closed, by an empty one.

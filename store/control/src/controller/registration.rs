@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
-use mailrook_cluster::{Node, REPEATED_WARNING_INTERVAL, RaftRole, simulation::run_blocking};
+use std::time::Duration;
+
+use mailrook_cluster::{
+    Node, REPEATED_WARNING_INTERVAL, RaftRole, simulation, simulation::run_blocking,
+};
 use mailrook_meta::{
     MetaCommand, MetaRefusal, NodeRecord, NodeState, ShardPlacement, meta_command, meta_query,
 };
 use mailrook_pacing::LogLimiter;
 use mailrook_store_api::{DirectoryCalls, StoreError};
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 
 use super::ClusterController;
 use crate::{
@@ -24,11 +28,18 @@ pub(super) struct RefreshedMemberList {
     pub(super) digest: Option<MemberListDigest>,
 }
 
+/// Lifetime of the token with which a node repeats its join.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(60);
+
 impl ClusterController {
     /// Registers this node in the directory, along with the CA and groups that it created as the
     /// cluster's first node, and any groups that it recovered.
     pub(super) async fn register_node(&self, node: &Node) -> Result<(), StoreError> {
-        if let Err(refusal) = self.announce_self(node.node_id()).await? {
+        let announced = match self.announce_self(node.node_id()).await? {
+            Err(MetaRefusal::NotJoined(_)) => self.join_again(node.node_id()).await?,
+            announced => announced,
+        };
+        if let Err(refusal) = announced {
             tracing::error!(%refusal, "the cluster rejected this node's configuration");
             return Err(StoreError::Unacceptable(refusal.to_string()));
         }
@@ -49,6 +60,25 @@ impl ClusterController {
             return self.directory.write(meta_command::announce_node(node)).await;
         };
         self.directory.write(meta_command::announce_storeless_node(node, roles)).await
+    }
+
+    /// Repeats this node's join, which a recovered directory has lost. The token grants nothing new: the
+    /// node's certificate shows that it had one, and a removed node keeps its record.
+    async fn join_again(
+        &self,
+        own: NodeId,
+    ) -> Result<Result<Box<NodeRecord>, MetaRefusal>, StoreError> {
+        let (member, mut secret_hash) = (&self.node_config, [0; 32]);
+        simulation::fill_random(&mut secret_hash)
+            .map_err(|error| StoreError::Internal(error.to_string()))?;
+        let expires = Timestamp::now().saturating_add(TOKEN_LIFETIME);
+        self.command(MetaCommand::AddJoinToken { secret_hash, expires }).await?;
+        let node = member.to_description(own);
+        let join = match member.front {
+            None => meta_command::join_node(secret_hash, node),
+            Some(roles) => meta_command::join_storeless_node(secret_hash, node, roles),
+        };
+        self.directory.write(join).await
     }
 
     async fn upload_first_ca(&self) -> Result<(), StoreError> {
@@ -195,6 +225,10 @@ impl ClusterController {
         epoch_before: u64,
         replicas: Vec<NodeId>,
     ) -> Result<(), StoreError> {
+        // A recovered or reverted directory may be older than the shard.
+        if self.placement_records(Some(shard)).await?.is_empty() {
+            self.command(MetaCommand::AddShards { to: shard.0 }).await?;
+        }
         let set = meta_command::set_replicas(shard, epoch_before, replicas);
         let recorded = self.directory.write(set).await?;
         recorded.map(drop).map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))

@@ -135,6 +135,11 @@ fn toggle(
         turns_on,
         || turn.command(&command),
     )?;
+    let ledger = &mut *turn.world.ledger();
+    // This side of a split may never have had what the other has turned on.
+    if !turns_on && ledger.is_split() {
+        fact(&mut ledger.accounts[turn.account]).request(true);
+    }
     Ok(command)
 }
 

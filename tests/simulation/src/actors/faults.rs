@@ -100,6 +100,9 @@ fn outage(turn: &mut Turn) -> io::Result<String> {
         }
     };
     set_delay(delay);
+    if !returning.is_empty() {
+        turn.world.ledger().note_start();
+    }
     returning.iter().for_each(|node| site.start(*node));
     sleep(overlap);
     set_delay(Duration::ZERO);
@@ -267,15 +270,14 @@ fn revert(turn: &mut Turn) -> io::Result<String> {
         if !world.ledger().circumstances.insert(Circumstance::Revert) {
             turn.note(Circumstance::RepeatedRevert);
         }
-        if taken < site.last_addition() {
-            world.ledger().reverted_joins.insert(node.index);
-        }
+        world.ledger().reverted.insert(node.index);
         world.ledger().history.lose_disk(node.index, taken);
         world.ledger().history.fork_before(taken);
         site.revert(node)?;
         site.start(node);
     }
-    if nodes.len() >= site.existing().len().min(2) && !world.plan.has_backup {
+    let reverted = world.ledger().reverted.len();
+    if reverted >= site.existing().len().min(2) && !world.plan.has_backup {
         world.ledger().forget_names();
     }
     Ok(names(&nodes))

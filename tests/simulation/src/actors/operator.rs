@@ -60,15 +60,9 @@ pub fn heal(turn: &mut Turn) -> io::Result<()> {
         }
         operator.round += 1;
         if operator.round >= ROUNDS_MAX * (1 + usize::from(has_acted)) {
-            let reverted = world.ledger().reverted_joins.clone();
-            let is_ready = |node: &Node| {
-                run_for(node, "status --json", STATUS_TIMEOUT)
-                    .json()
-                    .is_ok_and(|it| it["ready"] == true)
-            };
-            if complaints.iter().any(|(node, _)| reverted.contains(&node.index) && !is_ready(node))
-            {
-                operator.turn.note(Circumstance::RevertedJoin);
+            let has_reverted = !world.ledger().reverted.is_empty();
+            if has_reverted && complaints.iter().any(|(_, text)| text.contains("UnknownIssuer")) {
+                operator.turn.note(Circumstance::RevertedCa);
             }
             let lines = complaints.iter().map(|(node, text)| format!("{}: {text}", node.name()));
             return Err(io::Error::other(Vec::from_iter(lines).join("\n")));
@@ -277,13 +271,21 @@ impl Operator<'_> {
             self.turn.note(Circumstance::Recovery);
             world.ledger().history.fork_before(now());
         }
+        if command.contains("--lost") {
+            world.ledger().begin_takeover(node.index, world.plan.has_backup);
+        }
+        let note_staleness = |output: &program::Output| {
+            if output.stdout.contains("has not caught up") {
+                world.ledger().stale_standby = Some(node.index);
+            }
+        };
         // The manual says to run an interrupted `recover` again.
         let is_interrupted = is_recovery && self.turn.chance.percent(15);
         if is_interrupted {
             let timeout = Duration::from_millis(self.turn.chance.range(0, 1_500));
             world
                 .tell(&format!("operator at {}: {command}, killed after {timeout:?}", node.name()));
-            run_for(&node, command, timeout);
+            note_staleness(&run_for(&node, command, timeout));
         }
         // A second operator may have the same idea.
         let other = self.turn.chance.pick(&world.site.running()).copied();
@@ -294,6 +296,7 @@ impl Operator<'_> {
             thread::spawn(move || program::run(&other, &command).is_success())
         });
         let output = program::run(&node, command);
+        note_staleness(&output);
         let has_second_worked =
             second.is_some_and(|it| it.join().expect("a panic ends the real process"));
         world.tell(&format!("operator at {}: {command}: {:?}", node.name(), output.exit));

@@ -37,6 +37,9 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
     let (world, site) = (turn.world, &turn.world.site);
     site.repair();
     world.is_mx_deferring.store(false, Ordering::Relaxed);
+    if site.running().len() < site.existing().len() {
+        world.ledger().note_start();
+    }
     site.existing().into_iter().for_each(|node| site.start(node));
     heal(turn)?;
     if world.plan.has_cold_tier {
@@ -243,8 +246,16 @@ fn check_doubtful_accounts(turn: &mut Turn, node: Node, receipt: &Receipt) {
     for id in 0..count {
         let exists = {
             let ledger = &mut *world.ledger();
+            let own = ledger.messages_of(id);
             let Account { address, exists, .. } = &mut ledger.accounts[id];
             let known = exists.certain(&ledger.history);
+            // A merge repeats a removal by disabling the account, and adds none of its earlier mail.
+            if known.is_none()
+                && ledger.history.has_forked()
+                && exists.requested().last() == Some(false)
+            {
+                own.iter().for_each(|id| ledger.messages[id.0].place.request(Place::Nowhere));
+            }
             if known != Some(true) {
                 exists.confirm(known.unwrap_or(listed.contains(address.as_str())), receipt.clone());
             }

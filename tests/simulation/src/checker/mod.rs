@@ -130,8 +130,14 @@ pub struct Ledger {
     misdated_messages: usize,
     /// Time at which a pause of a machine last ended.
     pub resumed_at: Duration,
-    /// Nodes that have been reverted to a time before another joined, since the last audit.
-    pub reverted_joins: BTreeSet<usize>,
+    /// Nodes that have been reverted since the last audit.
+    pub reverted: BTreeSet<usize>,
+    /// Standby that has taken over since the last audit, without having heard from its primary.
+    pub stale_standby: Option<usize>,
+    /// Nodes that have declared others lost since the last audit.
+    chosen: BTreeSet<usize>,
+    /// True once [`Exception::UidsUnordered`] applies, until the next audit.
+    may_hide_mail: bool,
     pub circumstances: BTreeSet<Circumstance>,
     /// Circumstances that an audit has ended.
     past_circumstances: BTreeSet<Circumstance>,
@@ -158,7 +164,11 @@ impl Ledger {
             may_misdate_queue: false,
             misdated_messages: 0,
             resumed_at: Duration::ZERO,
-            reverted_joins: BTreeSet::new(),
+
+            reverted: BTreeSet::new(),
+            stale_standby: None,
+            chosen: BTreeSet::new(),
+            may_hide_mail: false,
             circumstances: [shape]
                 .into_iter()
                 .chain(plan.has_backup.then_some(Circumstance::Backup))
@@ -250,7 +260,13 @@ impl Ledger {
         if std::mem::take(&mut self.may_misdate_queue) {
             self.misdated_messages = self.messages.len();
         }
-        self.reverted_joins.clear();
+
+        self.reverted.clear();
+        self.chosen.clear();
+        self.stale_standby = None;
+        if std::mem::take(&mut self.may_hide_mail) {
+            self.highest_uids.clear();
+        }
         self.history.end_audit();
     }
 

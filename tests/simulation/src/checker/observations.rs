@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_simulated_os::now;
 
-use super::{AccountId, Exception, Ledger, Message, Place, Rule, Sending, history::Possibility};
+use super::{
+    AccountId, Circumstance, Exception, Ledger, Message, Place, Rule, Sending, history::Possibility,
+};
 use crate::mail::MessageId;
 
 /// Time within which all nodes follow a change of an account.
@@ -157,7 +159,7 @@ impl Ledger {
         if highest.last().is_none_or(|(known, _)| *known < uid) {
             highest.push((uid, now()));
         }
-        if let Some((higher, _)) = hiding {
+        if let Some((higher, _)) = hiding.filter(|_| !self.may_hide_mail) {
             self.violate(
                 Rule::UidsAscend,
                 format!("{id} has UID {uid} in {folder}, where a client had seen {higher}"),
@@ -170,6 +172,30 @@ impl Ledger {
         self.names.clear();
         self.highest_uids.clear();
         self.exceptions.insert(Exception::NamesForgotten);
+    }
+
+    /// Notes that `node` is about to declare others lost, and applies the exceptions that follow.
+    pub fn begin_takeover(&mut self, node: usize, has_backup: bool) {
+        self.chosen.insert(node);
+        if self.reverted.contains(&node) && !has_backup {
+            self.forget_names();
+        } else if self.stale_standby.is_some_and(|standby| standby != node) {
+            self.exceptions.insert(Exception::UidsUnordered);
+            self.may_hide_mail = true;
+        }
+    }
+
+    /// True if both nodes of a pair have taken over since the last audit.
+    pub fn is_split(&self) -> bool {
+        self.chosen.len() > 1 && self.circumstances.contains(&Circumstance::Pair)
+    }
+
+    /// Notes that machines are switched on.
+    pub fn note_start(&mut self) {
+        if self.is_split() {
+            self.exceptions.insert(Exception::UidsUnordered);
+            self.may_hide_mail = true;
+        }
     }
 
     /// Judges a successful login, or a read in an open session, that began at `began`.

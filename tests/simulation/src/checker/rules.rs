@@ -76,6 +76,9 @@ pub enum Exception {
     LoginLost,
     /// Without a backup, a reverted quorum cannot know which UIDs, UIDLs and JMAP IDs it has given out.
     NamesForgotten,
+    /// If both nodes of a pair take over, new mail may get lower UIDs than clients have seen: once the first
+    /// runs again, or at once if it was a standby that had not heard from its primary since its start.
+    UidsUnordered,
     /// A standalone server whose disk is full erases kept mail.
     KeptMailErased,
     /// Restored and merged mail of a shared account may be in a private subfolder of `Recovered`.
@@ -105,8 +108,8 @@ pub enum Circumstance {
     Revert,
     /// Two nodes have been reverted, or one twice, without healing in between.
     RepeatedRevert,
-    /// A node that was reverted to a time before another joined does not get ready.
-    RevertedJoin,
+    /// After a revert, the nodes do not trust each other's CA.
+    RevertedCa,
     LostMachine,
     Damage,
     FullDisk,

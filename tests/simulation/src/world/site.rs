@@ -58,7 +58,6 @@ pub enum Power {
 
 struct NodeState {
     node: Node,
-    added: Duration,
     power: Power,
     /// Latest server process.
     server: Option<Process>,
@@ -94,18 +93,13 @@ impl Site {
             Node { index, machine: Machine::new(address(index)), disk: Disk::new(root.as_ref()) };
         nodes.push(NodeState {
             node,
-            added: now(),
+
             power: Power::Off,
             server: None,
             last_words: String::new(),
             snapshot: None,
         });
         node
-    }
-
-    /// Returns the time at which the latest machine was added.
-    pub fn last_addition(&self) -> Duration {
-        self.nodes.lock().last().map_or(Duration::ZERO, |it| it.added)
     }
 
     /// Lists the nodes that are in one of these states.

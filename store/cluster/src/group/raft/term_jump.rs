@@ -21,9 +21,9 @@ impl RaftGroup {
         if self.status().term >= term {
             return Ok(());
         }
-        // The other replicas would take themselves for stale.
-        if !self.is_same_recovery(term) && !self.is_only_replica() {
-            let cause = "only a group with one replica can catch up with a quorum recovery".into();
+        // The other replicas take themselves for stale. Learners are then replaced, but no quorum would be.
+        if !self.is_same_recovery(term) && !self.is_sole_voter() {
+            let cause = "only a group with one voter can catch up with a quorum recovery".into();
             return Err(GroupError::Refused { cause });
         }
         // openraft adopts a term, and steps down, only by voting for another node. No node has the

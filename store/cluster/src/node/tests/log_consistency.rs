@@ -126,7 +126,7 @@ async fn replica_without_tables_or_membership_blocks_no_other_recovery() {
     let replicas = recovery.replicas().unwrap();
     let lost = replicas.iter().find(|it| it.shard == ONE).unwrap();
     assert!(!lost.has_tables && lost.table_damage.is_some(), "{lost:?}");
-    // `cluster recover --all` silently skips replicas without content.
+    // `recover` passes over replicas without content.
     assert!(lost.has_content(), "{lost:?}");
     recovery.recover(ONE, None).unwrap_err();
     recovery.recover(ShardId::META, None).unwrap();

@@ -58,7 +58,9 @@ impl Stopped {
         let unreadable = || NodeOpenError::Options("unreadable".to_owned());
         let batches = batches.into_iter().map(|batch| batch.ok_or_else(unreadable));
         let result = with_recovery(self.dir.path(), |recovery| {
-            recovery.recover_after(ONE, self.end.term, batches, vec![command(FIRST, b"first")])
+            recovery.recover_after(ONE, self.end.term, batches, |_, _| {
+                Ok(vec![command(FIRST, b"first")])
+            })
         });
         let replica = with_recovery(self.dir.path(), |recovery| report(recovery));
         (result.err().map(|error| error.to_string()), replica)
@@ -362,7 +364,7 @@ async fn restored_replica_is_installed_once() {
         with_recovery(node.dir.path(), |recovery| {
             recovery.install(ONE, &restored).unwrap();
             if recovers {
-                recovery.recover_after(ONE, term, [], Vec::new()).unwrap();
+                recovery.recover_after(ONE, term, [], |_, _| Ok(Vec::new())).unwrap();
                 let replica = report(recovery);
                 assert!(replica.voters.iter().eq([&recovery.node_id()]));
                 assert_eq!(replica.recovery_count(), 2);
@@ -405,6 +407,31 @@ async fn set_aside_replica_stays_stopped_and_its_log_is_quarantined() {
     assert!(cluster.nodes[&id].surviving_replicas().iter().all(|of| !of.is_set_aside()));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_entries_that_were_neither_applied_nor_sent_are_of_unknown_fate() {
+    for sent in 0..=3 {
+        let stopped = Stopped::new().await;
+        let tail = stopped.add_tail();
+        let mut unknown = None;
+        with_recovery(stopped.dir.path(), |recovery| {
+            let batches = [Ok(tail[..sent].to_vec())];
+            recovery.recover_after(ONE, stopped.end.term, batches, |replica, committed| {
+                let found =
+                    replica.try_entries_after(&*machines()(ONE), committed, |before, writes| {
+                        let bodies = writes.iter().filter(|(space, ..)| *space == KeySpace::Body);
+                        Ok((count(before).unwrap(), bodies.count()))
+                    });
+                unknown = Some(found.unwrap());
+                Ok(Vec::new())
+            })
+        })
+        .unwrap();
+        let expected = if sent < 3 { (3 + sent as u64, 3 - sent) } else { (0, 0) };
+        assert_eq!(unknown, Some(expected));
+        stopped.assert_applied(&[1, 2, 3, 11, 12, 13]).await;
+    }
+}
+
 fn give_up(dir: &Path) {
     with_recovery(dir, |recovery| recovery.give_up_replicas(&machines(), |_| true)).unwrap();
 }
@@ -426,20 +453,44 @@ async fn former_tables_have_the_whole_log_and_seed_the_next_replica() {
     assert!(add().await.unwrap_err().to_string().contains("not merged"));
     node.release_former_tables().unwrap();
     add().await.unwrap();
-    assert!(dir.join("groups/1/staging/CURRENT").exists() && !dir.join("merged/1").exists());
+    assert!(dir.join("groups/1/staging/CURRENT").exists());
+    assert!(node.delete_replaced_tables().unwrap(), "the new replica has not caught up");
     assert_eq!(fs::read_dir(dir.join("quarantine")).unwrap().count(), 0);
     node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn merged_tables_outlive_their_deletion_in_the_quarantine() {
+async fn group_is_recovered_from_former_tables_until_its_replica_has_caught_up() {
+    for is_merged in [false, true] {
+        let stopped = Stopped::new().await;
+        let dir = stopped.dir.path();
+        stopped.add_tail();
+        give_up(dir);
+        if is_merged {
+            let node = start(dir).await;
+            node.release_former_tables().unwrap();
+            node.add_replica(ONE, CommitPosition::default()).await.unwrap();
+            node.shutdown().await;
+        }
+        // The process dies after the first attempt.
+        for _ in 0..2 {
+            with_recovery(dir, |recovery| {
+                recovery.reinstate(ONE).unwrap();
+                recovery.recover_after(ONE, stopped.end.term, [], |_, _| Ok(Vec::new())).unwrap();
+            });
+        }
+        stopped.assert_applied(&[1, 2, 3, 11, 12, 13]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn merged_tables_that_no_replica_replaces_are_quarantined() {
     let stopped = Stopped::new().await;
     let dir = stopped.dir.path();
     give_up(dir);
     let node = start(dir).await;
     node.release_former_tables().unwrap();
-    node.quarantine_merged_tables().unwrap();
-    node.delete_merged_tables().unwrap();
+    node.remove_merged_tables(true).unwrap();
     assert!(dir.join("quarantine/group-1-1/current").exists());
     node.shutdown().await;
 }

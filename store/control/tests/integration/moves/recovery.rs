@@ -284,6 +284,25 @@ async fn recorded_slot_move_ends_after_a_recovery_at_any_positions() {
     }
 }
 
+#[tokio::test]
+async fn slot_moves_to_a_shard_that_has_it_from_a_lost_move() {
+    let site = Site::new();
+    let map = site.read(meta_query::slot_map()).await.unwrap().unwrap();
+    let (from, none) = (map.shard_of(0), BTreeSet::new());
+    let to = ShardId(3 - from.0);
+    let before = [ShardId::META, from].map(|group| (group, site.state(group)));
+    for _ in 0..2 {
+        let begin = meta_command::begin_slot_move(map.epoch(), vec![0], from, to);
+        site.write(begin).await.unwrap().unwrap();
+        assert!(slot_mover(&site).run_next_move(&none, &none).await.unwrap());
+        assert_eq!(site.read(meta_query::slot_map()).await.unwrap().unwrap().shard_of(0), to);
+        before
+            .iter()
+            .for_each(|(group, state)| site.0.lock()[group.0 as usize].push(state.clone()));
+        site.change_directory(&MetaCommand::SkipIds { by: IDS_SKIPPED });
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn client_requests_the_repair_of_an_account_that_its_new_shard_lacks() {
     let cluster = Cluster::new(1).await;
