@@ -289,7 +289,7 @@ impl StoreServices {
             match answer {
                 Ok(_) => return Ok(()),
                 Err(StoreError::Unavailable(why)) => {
-                    self.recovery.learn_survivors();
+                    self.recovery.learn_new_members();
                     let troubles = cluster.peers.troubles();
                     let pair = self.node.pair_state().filter(|pair| pair.awaits_standby);
                     let standby = pair.and_then(|pair| Some(cluster.peers.name(pair.partner?.0)));

@@ -256,6 +256,7 @@ impl RecoveryAgent {
     }
 
     async fn describe(&self, access: NodeAccess) -> Reply {
+        self.learn_new_members();
         let (cluster, id) = access.identity;
         let unmerged = self.returned.lock().as_ref().map(|record| record.left.clone());
         let mut node = NodeDescription {

@@ -20,7 +20,6 @@ use mailrook_cluster::{
 };
 use mailrook_control::{MemberList, QuorumRecoveredGroups};
 use mailrook_kv::RecordError;
-
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{

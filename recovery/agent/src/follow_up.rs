@@ -64,12 +64,15 @@ impl RecoveryAgent {
         problems
     }
 
-    /// Lets an old copy that has been admitted again reach the survivors that joined after it was made.
-    pub fn learn_survivors(&self) {
-        let peers = self.access().ok().and_then(|access| access.peers);
-        let Some(((members, network), record)) = peers.zip(self.record()) else { return };
-        for id in record.plan.survivors {
-            if let Some(address) = members.add_unknown(id) {
+    /// Lets an old copy reach the nodes that have joined since it was made, until it has read the directory.
+    pub fn learn_new_members(&self) {
+        let Some((members, network)) = self.access().ok().and_then(|access| access.peers) else {
+            return;
+        };
+        let was_old_copy =
+            |of: PlanRecord| of.stage != Stage::Finished && of.plan.old_copies.contains(&of.node);
+        if members.is_old_copy() || self.record().is_some_and(was_old_copy) {
+            for (id, address) in members.add_unknown() {
                 network.set_node_address(id, &address);
             }
         }

@@ -78,7 +78,6 @@ impl RecoveryFiles {
         for replica in store.surviving_replicas() {
             let (shard, path) = (replica.shard(), self.fork_path(replica.shard()));
             let recovered = record.own_groups().find(|(recovered, _)| **recovered == shard);
-
             let is_merged = has_merged || passed_over.contains_key(&shard);
             if path.exists()
                 || is_merged

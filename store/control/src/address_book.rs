@@ -101,6 +101,11 @@ impl AddressBook {
         claims.get(&node).map(|claim| claim.address.clone())
     }
 
+    /// Returns the addresses of all nodes.
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        self.claims.lock().iter().map(|(node, claim)| (*node, claim.address.clone())).collect()
+    }
+
     /// Records the address from an admitted node's handshake. It also replaces a claim with the
     /// same generation, because a node that starts on a full disk cannot advance its generation.
     pub(crate) fn record_hello(&self, node: NodeId, claim: AddressClaim) {

@@ -10,7 +10,7 @@
 //! ([`PeerGenerations`]).
 
 use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -344,14 +344,18 @@ impl MemberList {
         known
     }
 
-    /// Adds a node that it lacks, if that has advertised an address, and returns the address. The node
-    /// has joined since the time to which this one was reverted.
-    pub fn add_unknown(&self, id: NodeId) -> Option<String> {
-        let (address, mut nodes) = (self.address_book.address(id)?, self.nodes.lock());
-        let Entry::Vacant(entry) = nodes.members.entry(id) else { return None };
-        let name = id.to_string();
-        let known = MemberInfo { name, address, removed: false, generation: 0, storeless: false };
-        Some(entry.insert(known).address.clone())
+    /// Adds the nodes that it lacks although they have advertised an address, and returns them. They
+    /// have joined since the time to which this node was reverted.
+    pub fn add_unknown(&self) -> BTreeMap<NodeId, String> {
+        let (mut unknown, mut nodes) = (self.address_book.addresses(), self.nodes.lock());
+        unknown.retain(|id, _| !nodes.members.contains_key(id));
+        for (id, address) in unknown.clone() {
+            let name = id.to_string();
+            let known =
+                MemberInfo { name, address, removed: false, generation: 0, storeless: false };
+            nodes.members.insert(id, known);
+        }
+        unknown
     }
 
     /// Lets the node whose cluster directory is `folder` admit old copies, from its next start on.

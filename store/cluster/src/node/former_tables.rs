@@ -4,12 +4,12 @@
 //! ```text
 //! unmerged/SHARD/   a group's directory, with its whole log applied; `damaged` marks it for the quarantine,
 //!                   and `empty` as having no state
-
 //! merged/SHARD/     the same, until the group's new replica has caught up from a checkpoint of it
 //! ```
 //!
 //! They are no replicas, so nothing serves, scrubs or drops them. While `unmerged` exists, the node
-//! takes no replica. A group that has lost all its replicas can be recovered from them. Each step can be repeated after a crash.
+//! takes no replica. A group that has lost all its replicas can be recovered from them. Each step can be
+//! repeated after a crash.
 
 use std::{
     collections::BTreeMap,

@@ -1,8 +1,6 @@
 //! Registers this node in the directory, and maintains its local member list.
 
-use std::sync::Arc;
-
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use mailrook_cluster::{
     Node, REPEATED_WARNING_INTERVAL, RaftRole, simulation, simulation::run_blocking,
