@@ -325,7 +325,7 @@ let sieve = SieveTransfer {
         let (shares, target, placement) = (writer.shares, &*writer.target, writer.placement);
         let planner = MailPlanner { restore: self, shares, target, placement };
         let folders = planner.plan(named, live, Rules::Restore, writer.report)?;
-        writer.write(&folders, true)
+        writer.write(&folders, Rules::Restore)
     }
 
     /// Gives a staged account its [`RESTRICTIONS`].

@@ -19,11 +19,11 @@ use crate::{
     source::GroupSource,
 };
 
-/// Lists the revocations between the source's target time and the end of its history. Later backups
-/// that cannot be read are left out; the search for legal holds reports them.
+/// Lists the revocations between the source's target time and the end of its history. Also returns
+/// the cause if the later backups cannot be read in full.
 pub(crate) fn later_revocations(
     source: &RepositorySource,
-) -> Result<Vec<Revocation>, RestoreError> {
+) -> Result<(Vec<Revocation>, Option<String>), RestoreError> {
     let compare = |restored: &DirectoryState<'_>, latest: &DirectoryState<'_>| {
         let end_ms = latest.gap.as_ref().map_or(i64::MAX, |gap| gap.position.time_ms);
         let comparison = AccessComparison {
@@ -33,7 +33,7 @@ pub(crate) fn later_revocations(
             fork_time: Some(source.target_time()),
             end_time: Timestamp(end_ms),
         };
-        comparison.revocations()
+        Ok((comparison.revocations()?, latest.gap.as_ref().map(|gap| gap.cause.clone())))
     };
     // After a rollback, the latest directory lacks grants that nobody has revoked.
     let latest = source.abandoned_at().and_then(|end| match end {
@@ -41,13 +41,13 @@ pub(crate) fn later_revocations(
         None => source.latest(),
     });
     let found = latest.and_then(|latest| {
-        let Some(latest) = latest else { return Ok(Vec::new()) };
+        let Some(latest) = latest else { return Ok((Vec::new(), None)) };
         DirectoryState::salvage(source, |restored| {
             DirectoryState::salvage(&*latest, |latest| compare(restored, latest))
         })
     });
     match found {
-        Err(RestoreError::Damaged(_) | RestoreError::Failed(_)) => Ok(Vec::new()),
+        Err(RestoreError::Damaged(why) | RestoreError::Failed(why)) => Ok((Vec::new(), Some(why))),
         found => found,
     }
 }

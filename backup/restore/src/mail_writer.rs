@@ -8,6 +8,7 @@ use mailrook_migrate_mailbox::{
     AddOutcome, BATCH_BYTES, BATCH_MESSAGES, Destination, ForeignNumbers, MailError, MessageOrigin,
     OpenedFolder, UidChoice,
 };
+use mailrook_restore_plan::Rules;
 use mailrook_store_api::{
     default_mailboxes,
     meta::AccountRecord,
@@ -91,16 +92,17 @@ impl LiveAccount<'_> {
 }
 
 impl MailWriter<'_, '_> {
-    /// Writes the planned folders, unless this is a dry run. Only a folder that is created with
-    /// `old_uids`, or that is in a staged account, has the source's UIDs.
-    pub fn write(&mut self, folders: &[FolderPlan], old_uids: bool) -> Result<(), RestoreError> {
+    /// Writes the planned folders, unless this is a dry run. A folder that a merge creates has the
+    /// source's UIDs only in a staged account.
+    pub fn write(&mut self, folders: &[FolderPlan], rules: Rules) -> Result<(), RestoreError> {
+        let is_merge = matches!(rules, Rules::Merge { .. });
         if self.restore.dry_run {
             return Ok(());
         }
         for folder in folders {
-            match self.write_folder(folder, old_uids || self.placement.is_staged) {
+            match self.write_folder(folder, !is_merge || self.placement.is_staged) {
                 // A merge goes on with the other folders, because nobody may repeat it.
-                Err(RestoreError::Refused(why) | RestoreError::Damaged(why)) if !old_uids => {
+                Err(RestoreError::Refused(why) | RestoreError::Damaged(why)) if is_merge => {
                     self.report.mailboxes[folder.result].lost = folder.past.messages.len();
                     self.report.losses.push(format!("mail for {}: {why}", folder.name));
                 }

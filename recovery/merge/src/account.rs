@@ -261,12 +261,12 @@ impl<'a> AccountMerge<'a> {
         }
         let notes = result.notes.clone();
         let planner = MailPlanner { restore, shares, target, placement };
-        let mut folders =
-            planner.plan(named, &live, Rules::Merge { first_new, shares_ids }, result)?;
+        let rules = Rules::Merge { first_new, shares_ids };
+        let mut folders = planner.plan(named, &live, rules, result)?;
         drop_merged(&mut folders, record, target, result)?;
         let mut writer =
             MailWriter { restore, record, state, shares, target, placement, report: result };
-        writer.write(&folders, false)?;
+        writer.write(&folders, rules)?;
         writer.restore_kept(kept, &live)?;
         // The others only say what has been merged.
         result.notes = notes;

@@ -285,22 +285,24 @@ fn restore(
     let losses =
         import_cluster(&import, source, &|text| progress.show(text), &on_damage, &sealing)?;
     drop(progress);
-    if let (_, Some(why)) = later_legal_holds(source, &[])? {
-        context.output.warn(&format!(
-            "later legal holds and revocations may be missing, because the later backups cannot be \
-             read: {why}. Check `mailrook legal-hold list` and `mailrook admin list` before users \
-             connect"
-        ));
-    }
-    let mut revocations = Vec::new();
+    let (mut revocations, mut unreadable) = (Vec::new(), None);
     if !plan.is_joining() {
-        revocations = later_revocations(source)?;
+        (revocations, unreadable) = later_revocations(source)?;
         if let Ok(Some(end)) = source.abandoned_at() {
             context.output.warn(&format!(
                 "the site was rolled back at {}: revoke again the access that was revoked since",
                 end.rfc3339()
             ));
+            // The legal holds are those of another history then.
+            unreadable = unreadable.or(later_legal_holds(source, &[])?.1);
         }
+    }
+    if let Some(why) = unreadable {
+        context.output.warn(&format!(
+            "later legal holds and revocations may be missing, because the later backups cannot be \
+             read: {why}. Check `mailrook legal-hold list` and `mailrook admin list` before users \
+             connect"
+        ));
     }
     if !revocations.is_empty() {
         PendingRevocations::in_store(&folder).write(&revocations).map_err(refused)?;
