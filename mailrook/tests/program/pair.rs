@@ -213,8 +213,9 @@ fn standby_is_merged_into_a_reverted_primary_that_has_served() {
     site.machines.nodes[1].serve();
     site.machines.nodes[1].until_status(LEFT);
     until_pair(&mut site, 0);
-
     assert_eq!(site.check(), "held");
+    let (_, status, _) = site.machines.nodes[1].run(&["status"]);
+    assert!(!status.contains("must not serve") && !status.contains("was stopped"), "{status}");
 }
 
 #[test]

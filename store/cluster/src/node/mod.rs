@@ -301,10 +301,11 @@ impl Node {
     pub fn fence(&self, cause: &str) {
         let first = self.inner.fence_cause.lock().replace(cause.to_owned()).is_none();
         if first {
-            tracing::error!(cause, "this node must not serve its data; stopping all replicas");
+            // No error, which `status` would go on showing after the node has been admitted again.
+            tracing::warn!(cause, "this node must not serve its data; stopping all replicas");
         }
         for group in self.inner.groups().iter().filter(|group| group.is_running()) {
-            group.stop(cause);
+            group.fence(cause);
         }
     }
 

@@ -627,6 +627,11 @@ impl RaftGroup {
         self.replica_state.stop(cause);
     }
 
+    /// Stops the replica, because its node must not serve.
+    pub(crate) fn fence(&self, cause: &str) {
+        self.replica_state.stop(cause);
+    }
+
     /// Stops the replica, which this process then does not restart.
     pub(crate) fn stop_permanently(&self, cause: &str) {
         self.replica_state.stop_stale(cause);
