@@ -74,10 +74,9 @@ impl Survey<'_> {
 
     /// Term that a recovery of the group follows: at least `known`, and the highest that any node knows.
     pub fn term(&self, shard: ShardId, known: u64) -> u64 {
-        let term =
-            self.own_term(self.nodes.values().map(|node| node.term(shard)).max().unwrap_or(0));
-        let known = (0..self.yielded).fold(0, |term, _| recovery_term(term)).max(known);
-        self.pair().map_or(known, |pair| pair.own_term(known)).max(term)
+        let yielded = (0..self.yielded).fold(0, |term, _| recovery_term(term));
+        let seen = self.nodes.values().map(|node| node.term(shard)).fold(yielded, u64::max);
+        self.pair().map_or(known, |pair| pair.own_term(known)).max(self.own_term(seen))
     }
 
     fn replicas(&self, shard: ShardId) -> impl Iterator<Item = (NodeId, &ReplicaReport)> {

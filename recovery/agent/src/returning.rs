@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use mailrook_cluster::{FormerTables, ImportPosition, Node, recovery_count};
 use mailrook_cold::{ColdReader, ColdView, TierError, read_parts};
 use mailrook_control::PARTNER_WENT_ON;
@@ -184,9 +184,11 @@ impl RecoveryAgent {
             forks.insert(shard, fork);
         }
         let (node, work_dir) = (access.node()?, self.files().merge_folder());
+        fs::create_dir_all(&work_dir).map_err(RecoveryError::failed)?;
+        // A shard that is unavailable must not hold back the others' mail.
+        drop(self.skip_past(client, &skips).await);
         let cold = client.cold().clone();
         let left = blocking(move || {
-            fs::create_dir_all(&work_dir).map_err(RecoveryError::failed)?;
             // Without the directory's record, a missing one does not show that a shard is new.
             let is_new = |shard: &&ShardId| {
                 forks.contains_key(&ShardId::META) && !forks.contains_key(*shard)
@@ -202,13 +204,27 @@ impl RecoveryAgent {
             quarantine_damaged(&node, outcome)
         });
         let left = left.await?;
-        // The former history may have skipped too, and a later takeover must not land on its UIDs.
-        for (shard, skipped) in skips {
-            let skips =
-                (0..=skipped).map(|_| client.shard_command(shard, ShardCommand::SkipNumbers));
-            try_join_all(skips).await.map_err(RecoveryError::failed)?;
-        }
-        Ok(left)
+        self.skip_past(client, &skips).await.map(|()| left)
+    }
+
+    /// Has each shard skip once past the former history's own `skips`. Its clients then fetch the merged
+    /// mail, and a later takeover does not land on its UIDs.
+    async fn skip_past(
+        &self,
+        client: &StoreClient,
+        skips: &[(ShardId, u32)],
+    ) -> Result<(), RecoveryError> {
+        let skip = async |(shard, skipped): (ShardId, u32)| {
+            let done = self.files().merge_folder().join(format!("skip-{shard}"));
+            if !done.exists() {
+                let all =
+                    (0..=skipped).map(|_| client.shard_command(shard, ShardCommand::SkipNumbers));
+                try_join_all(all).await.map_err(RecoveryError::failed)?;
+                fs::write(done, b"").map_err(RecoveryError::failed)?;
+            }
+            Ok(())
+        };
+        join_all(Vec::from_iter(skips.iter().copied().map(skip))).await.into_iter().collect()
     }
 }
 
