@@ -5,14 +5,16 @@ use mailrook_admin_api::{Finding, FindingKind, LocalClusterView, Severity, Subsy
 use super::findings_builder::FindingsBuilder;
 
 /// Joins the findings derived from the status with those that the nodes have reported. In a split,
-/// other findings about the nodes and replicas are its consequences, and are dropped: they advise
-/// replacing the other node, which would give up its mail.
+/// other findings about the nodes, replicas and backups are its consequences, and are dropped: they
+/// advise replacing the other node, which would give up its mail, or commands that a split refuses.
 pub(super) fn without_consequences_of_split(
     mut derived: Vec<Finding>,
     mut reported: Vec<Finding>,
 ) -> Vec<Finding> {
     if reported.iter().any(|finding| finding.kind == Some(FindingKind::PairSplit)) {
-        derived.retain(|finding| finding.subsystem != Some(Subsystem::Replica));
+        derived.retain(|finding| {
+            !matches!(finding.subsystem, Some(Subsystem::Replica | Subsystem::Backup))
+        });
         reported.retain(|finding| finding.kind != Some(FindingKind::PrimaryAlone));
     }
     derived.append(&mut reported);

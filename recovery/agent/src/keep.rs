@@ -20,7 +20,8 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-const NOT_SPLIT: &str = "--keep is for the two nodes of a pair, after both have gone on alone";
+const NOT_SPLIT: &str =
+    "there is no split: --keep is for the two nodes of a pair, after both have gone on alone";
 
 /// Keeps the history of the node `name`, and waits until the other has yielded.
 ///

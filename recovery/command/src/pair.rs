@@ -6,6 +6,10 @@ use mailrook_types::{ShardId, Timestamp};
 
 use crate::{GO_AHEAD, Recover, channel::Channel, summary::Summary, to_cli};
 
+/// Advice for two histories whose UIDs may be in any order.
+const RELOAD: &str =
+    "Mail clients that have used both nodes may miss mail until they download their folders again.";
+
 impl Recover<'_> {
     /// Ends a split of the pair in favour of the node `name`.
     pub(crate) fn keep(&self, channel: &Channel, name: &str) -> Result<(), CliError> {
@@ -13,7 +17,8 @@ impl Recover<'_> {
         let mut summary = Summary::new(self);
         summary.say(&format!(
             "{name} stays the primary, and restarts. The other node becomes its standby, and adds \
-             the mail and the revocations that only it has. Its other changes are given up."
+             the mail and the revocations that only it has. Its other changes are given up. \
+             {RELOAD}"
         ));
         if !self.arguments.dry_run {
             self.confirm(GO_AHEAD)?;
@@ -55,15 +60,16 @@ pub(crate) fn describe_pair(survey: &Survey<'_>, plan: &Plan, pair: PairPlan) ->
     let directory = survey.latest_replica(ShardId::META);
     if directory.is_some_and(|(_, replica)| replica.voters.contains(&pair.stays)) {
         return format!(
-            "{stays} restarts, and goes on without its standby {absent}. If that has taken over, its new \
-             mail is missing until it returns, and is merged."
+            "{stays} restarts, and goes on without its standby {absent}. Unknown recipients are deferred \
+             until that returns, or is replaced. If it has taken over, its new mail is missing until it \
+             returns, and you run `mailrook recover --keep NODE`. {RELOAD}"
         );
     }
     let latest = plan.groups.iter().filter_map(|shard| survey.latest_replica(*shard));
     let latest = Timestamp(latest.map(|(_, replica)| replica.log_time_ms).max().unwrap_or(0));
     if plan.groups.iter().any(|shard| survey.best_replica(*shard).is_none()) {
         return format!(
-            "{stays} takes over as the primary, and restarts. It has not caught up with {absent}."
+            "{stays} takes over as the primary, and restarts. It has not caught up with {absent}. {RELOAD}"
         );
     }
     let synced = survey.nodes.get(&pair.stays).and_then(|node| node.synced);

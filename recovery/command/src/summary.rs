@@ -168,6 +168,9 @@ impl<'a> Summary<'a> {
                 survey.names(&nodes)
             ));
         }
+        if !kept.is_empty() && plan.pair.is_none() && backup.own().is_none() {
+            self.say("Folders with recent mail may get a new UIDVALIDITY, and clients must then download them again.");
+        }
         let is_damaged = |shard: &ShardId| best(shard).is_some_and(|(_, of)| !of.is_intact());
         let damaged = Vec::from_iter(kept.into_iter().filter(is_damaged));
         if !damaged.is_empty() {
@@ -181,7 +184,9 @@ impl<'a> Summary<'a> {
             rest.into_iter().partition(|of| former.contains(of));
         if !former.is_empty() {
             let later = match plan.pair {
-                Some(_) => "is missing until the other node returns, and is merged",
+                Some(_) => {
+                    "is missing until the other node returns; `mailrook status` says if its merge needs a command"
+                }
                 None => "IS LOST, unless a backup has it",
             };
             self.say(&format!(

@@ -117,7 +117,9 @@ impl MergeReport {
     /// Lists what an operator who has not watched the merge needs to know.
     pub(crate) fn lines(&self) -> Vec<String> {
         let queued = counted(self.queued as u64, "queued message", "queued messages");
-        let queued = format!("{queued}, now held because the node may have sent it");
+        let queued = format!(
+            "{queued}, now held because the node may have sent it: see `mailrook queue list`"
+        );
         let passwords = self.needs_password.iter().map(|of| format!("the new password of {of}"));
         let lines =
             (self.problems.iter().cloned().chain(passwords).chain(self.notes.iter().cloned()))
