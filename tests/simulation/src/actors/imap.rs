@@ -141,7 +141,12 @@ fn resume(turn: &mut Turn) -> io::Result<OpenSession> {
             && !ledger.accounts[turn.account].was_shared
         {
             let description = format!("an open session at {} misses {id}", open.node.name());
-            ledger.violate(Rule::UidsAscend, description);
+            // Kept mail that is missing may never have been restored.
+            let rule = match ledger.messages[id.0].rule_of_presence() {
+                Rule::MailIsStored => Rule::UidsAscend,
+                rule => rule,
+            };
+            ledger.violate(rule, description);
         }
     }
     turn.node = open.node;

@@ -110,6 +110,9 @@ fn amended(command: &str, refusal: &str) -> Option<String> {
             let key = if command.contains("--key") { " --key" } else { "" };
             Some(format!("recover --lost {}{key}", rest.split([' ', '.']).next()?))
         }
+        None if refusal.contains("cannot go on alone") && refusal.contains("Add --key") => {
+            Some(format!("{command} --key"))
+        }
         None => (command.starts_with("node replace") && refusal.contains("--force"))
             .then(|| command.replace("--yes", "--force")),
     }
