@@ -317,7 +317,7 @@ fn killed_backup_and_restore_complete_on_retry_without_losing_mail() {
     let restore = USERS.map(|user| [&["restore", "account", user], &from[..]].concat());
     restore_from_killed_server(&mut nodes[0], USERS[0], &restore[0]);
     nodes[0].done(&["account", "remove", USERS[1], "--yes"]);
-    let begun = Instant::now();
+    let (removed_at, begun) = (Utc::now(), Instant::now());
     // It is filled under another name.
     let is_due = || begun.elapsed() > Duration::from_millis(700);
     kill_when(nodes[0].begin(&restore[1]), is_due);
@@ -327,6 +327,7 @@ fn killed_backup_and_restore_complete_on_retry_without_losing_mail() {
     }
 
     // All of it on a new machine, at the third try.
+    wait_for_archive(&nodes[0], removed_at);
     for node in nodes {
         node.kill();
     }
@@ -341,6 +342,10 @@ fn killed_backup_and_restore_complete_on_retry_without_losing_mail() {
     restored.done(&restore);
     restored.serve();
     restored.until_ready();
+    // The later removal is repeated as a revocation.
+    let refusal = Client::login(restored.port("imap"), USERS[1]).err().unwrap().to_string();
+    assert!(refusal.contains("AUTHENTICATIONFAILED"), "{refusal}");
+    restored.done(&["account", "enable", USERS[1]]);
     for (user, ledger) in USERS.iter().zip(&ledgers) {
         check_ledger(restored, user, ledger, moment);
     }
