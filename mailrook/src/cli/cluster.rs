@@ -7,7 +7,6 @@ use mailrook_config::Config;
 use mailrook_control::FEATURE_LEVELS;
 use mailrook_formation::{FormationError, SetupOutcome};
 use mailrook_net::privileges::{self as privileges, UnixIdentity};
-
 use mailrook_setup::read_token;
 use serde_json::json;
 

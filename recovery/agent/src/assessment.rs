@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_cluster::{ReplicaReport, recovery_term};
+use mailrook_cluster::ReplicaReport;
 use mailrook_types::{NodeId, ShardId};
 
-use crate::{DirectoryFacts, NodeDescription, Survey};
+use crate::{DirectoryFacts, NodeDescription, Survey, skips::term_after_recoveries};
 
 impl Survey<'_> {
     /// Survivors that run from old copies of their data directories.
@@ -74,7 +74,7 @@ impl Survey<'_> {
 
     /// Term that a recovery of the group follows: at least `known`, and the highest that any node knows.
     pub fn term(&self, shard: ShardId, known: u64) -> u64 {
-        let yielded = (0..self.yielded).fold(0, |term, _| recovery_term(term));
+        let yielded = term_after_recoveries(0, self.yielded);
         let seen = self.nodes.values().map(|node| node.term(shard)).fold(yielded, u64::max);
         self.pair().map_or(known, |pair| pair.own_term(known)).max(self.own_term(seen))
     }

@@ -6,8 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mailrook_cluster::recovery_count;
-use mailrook_types::ShardId;
-use mailrook_types::refers_to_node;
+use mailrook_types::{ShardId, refers_to_node};
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -4,7 +4,7 @@ use mailrook_cluster::{recovery_count, recovery_term};
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::{NodeDescription, RecoveryError, Request, Survey};
+use crate::{NodeDescription, RecoveryError, Request, Survey, skips::term_after_recoveries};
 
 /// The two storage nodes, of which one goes on alone. If the plan has groups, it takes over, and
 /// they include the meta group, whose count of recoveries numbers the takeover.
@@ -60,7 +60,7 @@ impl Survey<'_> {
                 false => 2,
             }
         });
-        (0..2 * unseen).fold(pair.own_term(term), |term, _| recovery_term(term))
+        term_after_recoveries(pair.own_term(term), 2 * unseen)
     }
 
     /// The node that stays, unless it has declared the other lost before.

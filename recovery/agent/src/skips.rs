@@ -1,7 +1,7 @@
 //! The first commands of a recovered group, which keep its numbers from getting a second meaning.
 
 use bytes::Bytes;
-use mailrook_cluster::{NodeOpenError, SurvivingReplica, recovery_count};
+use mailrook_cluster::{NodeOpenError, SurvivingReplica, recovery_count, recovery_term};
 use mailrook_mailbox::{ShardStateMachine, mailboxes_with_new_uids};
 use mailrook_store_api::{
     meta::{IDS_SKIPPED, MetaCommand},
@@ -18,6 +18,11 @@ pub(crate) fn first_commands(shard: ShardId) -> Vec<Vec<u8>> {
         ShardId::META => MetaCommand::SkipIds { by: IDS_SKIPPED }.encode(),
         _ => ShardCommand::SkipNumbers.encode(),
     }]
+}
+
+/// Returns the term that a group in `term` reaches after this many recoveries.
+pub(crate) fn term_after_recoveries(term: u64, recoveries: u64) -> u64 {
+    (0..recoveries).fold(term, |term, _| recovery_term(term))
 }
 
 /// Returns the first commands of each recovery between two terms.

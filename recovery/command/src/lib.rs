@@ -1,5 +1,4 @@
 //! `mailrook recover`: finds out what has happened, says what it will do, and does it.
-
 //!
 //! *Architecture Invariant:* the command keeps no state: it reads each next step from the nodes.
 
@@ -10,7 +9,6 @@ mod pair;
 mod repair;
 mod site_backup;
 mod sources;
-
 mod summary;
 
 use std::{collections::BTreeSet, path::PathBuf};
