@@ -55,6 +55,7 @@ impl KeptMail<'_> {
         dry_run: bool,
     ) -> Result<Page<BTreeMap<MailboxName, RestoreCounts>>, StoreError> {
         let page = self.page(selection, cursor, Order::OldestFirst, usize::MAX).await?;
+        let latest = self.latest_deletions(selection, &page).await?;
         let bodies = Vec::from_iter(page.items.iter().map(|(_, kept)| kept.hash));
         let live = self.live_copies(bodies).await?;
         let mut usage = self.services.mailstore.quota(self.owner.id).await?.unwrap_or_default();
@@ -66,7 +67,10 @@ impl KeptMail<'_> {
         for (folder, mut messages) in by_folder {
             let readers = self.readers(&folder).await?;
             messages.sort_by_key(|kept| kept.message);
-            let mut counts = RestoreCounts::default();
+            let all = messages.len();
+            messages.retain(|kept| latest[&(folder.clone(), kept.hash)] == kept.message);
+            let present = (all - messages.len()) as u64;
+            let mut counts = RestoreCounts { present, ..RestoreCounts::default() };
             let (mut missing, mut diverted) = (Vec::new(), Vec::new());
             let copies = messages.iter().map(|kept| message(kept.message, kept.hash, false));
             let source =
@@ -100,6 +104,25 @@ impl KeptMail<'_> {
             items.insert(folder, counts);
         }
         Ok(Page { items, next: page.next })
+    }
+
+    /// Finds the last deleted copy of each folder and body of a page, because it has the latest flags.
+    /// It may be on a later page.
+    async fn latest_deletions(
+        &self,
+        selection: &Selection,
+        page: &Page<Vec<(MailboxName, KeptMessage)>>,
+    ) -> Result<HashMap<(MailboxName, BlobHash), MessageId>, StoreError> {
+        let own = page.items.iter().map(|(folder, of)| ((folder.clone(), of.hash), of.message));
+        let (mut latest, mut next) = (HashMap::from_iter(own), page.next);
+        while next.is_some() {
+            let later = self.page(selection, next, Order::OldestFirst, usize::MAX).await?;
+            for (folder, kept) in later.items {
+                latest.entry((folder, kept.hash)).and_modify(|id| *id = kept.message);
+            }
+            next = later.next;
+        }
+        Ok(latest)
     }
 
     /// Finds the copies of these bodies in the account's folders.

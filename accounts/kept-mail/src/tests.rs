@@ -298,6 +298,22 @@ async fn mail_that_the_account_has_is_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn last_deleted_copy_returns_from_any_page() {
+    for between in ["a", "a b c d e f g h i"] {
+        let rig = Rig::new().await;
+        for subjects in ["twice", between, "twice"] {
+            rig.add_and_delete("INBOX", subjects).await;
+        }
+        let count = between.split(' ').count() as u64 + 1;
+        for dry_run in [true, false] {
+            assert_eq!(rig.restore(&Selection::default(), dry_run).await, [count, 1, 0, 0]);
+        }
+        let left = rig.open().await.list(&Selection::default(), None, 2).await.unwrap().items;
+        assert_eq!(Vec::from_iter(left.iter().map(|kept| kept.id)), [MessageId(1)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn folder_with_new_readers_gets_no_mail() {
     let rig = Rig::new().await;
     let mut users = Vec::new();

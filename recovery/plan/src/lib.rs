@@ -131,8 +131,6 @@ pub fn plan(source: &[Folder], live: &LiveMail, rules: Rules) -> Vec<Vec<Verdict
     pass(Verdict::Moved, &mut |_, of| copies.take_any(of.body));
     pass(Verdict::Deleted, &mut |_, of| copies.kept.contains(&of.body));
     pass(Verdict::Removed, &mut |_, of| live.removed.contains(&of.body));
-    let mut added = HashSet::new();
-    pass(Verdict::Here, &mut |at, of| rules == Rules::Undelete && !added.insert((at, of.body)));
     verdicts
 }
 

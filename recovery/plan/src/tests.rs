@@ -66,10 +66,10 @@ fn restore_counts_equal_messages() {
 }
 
 #[test]
-fn undelete_adds_each_body_once() {
+fn undelete_lets_one_live_copy_stand_for_all() {
     let live = [("INBOX", "7:b!"), ("Work", "8:a"), ("Trash", "9:c")];
-    let found = judge(Rules::Undelete, &[("INBOX", "1:a 2:a 3:b 4:b 5:c")], &live);
-    assert_eq!(found, [[Moved, Moved, Missing, Here, Missing]]);
+    let found = judge(Rules::Undelete, &[("INBOX", "1:a 2:a 3:b 5:c")], &live);
+    assert_eq!(found, [[Moved, Moved, Missing, Missing]]);
 }
 
 #[test]
