@@ -51,6 +51,7 @@ mod resolved_addresses;
 mod shared_settings;
 mod site_settings;
 mod slot_mover;
+mod unreported_starts;
 mod wire;
 
 pub use account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION};

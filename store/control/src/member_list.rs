@@ -34,6 +34,7 @@ use crate::{
     outdated_peers::{OutdatedPeers, is_outdated},
     partner_admission::PartnerAdmission,
     peer_generations::{NodeStart, PeerGenerations},
+    unreported_starts::UNREPORTED_STARTS_FILE,
 };
 
 /// A peer, as last read from the directory.
@@ -478,6 +479,7 @@ impl MemberList {
     /// # Errors
     /// Fails if the marker file cannot be removed.
     pub fn unmark_old_copy(&self) -> Result<(), FileError> {
+        files::remove(&self.path.with_file_name(UNREPORTED_STARTS_FILE))?;
         files::remove(&self.path.with_file_name(OLD_COPY_FILE))?;
         self.is_old_copy.store(false, Ordering::Release);
         Ok(())
@@ -497,6 +499,18 @@ impl MemberList {
         members.extend(self.has_store(self.own).then_some(self.own));
         members.sort_unstable();
         members
+    }
+
+    /// Records this process's start. Blocks until that is durable.
+    pub(crate) fn record_own_start(&self, start: NodeStart) -> Result<(), FileError> {
+        let peers = self.other_members().into_iter().map(|id| (id, self.generation(id)));
+        self.generations.own_starts.begin(start, peers);
+        self.generations.save().map(drop)
+    }
+
+    /// Returns the start that a peer gets, unless it has joined since this process began.
+    pub(crate) fn start_for(&self, peer: NodeId) -> Option<NodeStart> {
+        self.generations.own_starts.get(peer)
     }
 
     /// Records a node's startup information during the handshake, or rejects the node like

@@ -157,7 +157,23 @@ impl PeerAdmission {
 
     fn set_local_node(&self, local_node: LocalNode) {
         // Only the first call has an effect.
-        let _ = self.local_node.set(local_node);
+        self.local_node.get_or_init(|| {
+            if let Err(error) = self.member_list.record_own_start(self.own_start(&local_node)) {
+                tracing::warn!(%error, "cannot record this start for the nodes that are down");
+            }
+            local_node
+        });
+    }
+
+    fn own_start(&self, local_node: &LocalNode) -> NodeStart {
+        NodeStart { run_id: self.run_id, generation: local_node.generation_at_start() }
+    }
+
+    /// Returns the start to send to a peer; `None` before the store is open.
+    fn start_for(&self, peer: NodeId) -> Option<NodeStart> {
+        let own = self.own_start(self.local_node.get()?);
+        let start = self.member_list.start_for(peer).unwrap_or(own);
+        Some(NodeStart { generation: self.reported(start.generation), ..start })
     }
 
     /// Returns the offset of a node's clock from that of the majority of nodes, positive if it is
@@ -178,6 +194,12 @@ impl PeerAdmission {
             false => clocks.ignored_jumps.get(&node).copied().unwrap_or(0),
         };
         there.map(|there| there.saturating_sub(majority).saturating_add(ignored_ms))
+    }
+
+    /// Offset of the store node whose clock is furthest behind the majority's time, or 0.
+    pub fn lowest_clock_offset_ms(&self) -> i64 {
+        let nodes = self.member_list.store_members().into_iter();
+        nodes.filter_map(|node| self.clock_offset_ms(node)).fold(0, i64::min)
     }
 
     /// True if more than half of the known clocks of store nodes are within `tolerance` of the
@@ -267,12 +289,10 @@ impl HandshakePolicy for PeerAdmission {
         .into()
     }
 
-    fn start_info(&self) -> Bytes {
-        let Some(local_node) = self.local_node.get() else {
+    fn start_info(&self, to: NodeId) -> Bytes {
+        let Some(start) = self.start_for(to) else {
             return Bytes::new();
         };
-        let (run, generation) = (self.run_id, self.reported(local_node.generation_at_start()));
-        let start = NodeStart { run_id: run, generation };
         let standing = self.member_list.partner().standing();
         encode(&match standing == PairStanding::default() {
             true => StartInfo::V1(start),
@@ -339,10 +359,7 @@ impl HandshakePolicy for PeerAdmission {
                 self.highest_generation_sent.load(Ordering::Acquire) < known_generation
             }
             PeerRejectionCode::OpenedStaleData { known_generation } => {
-                let local_node = self.local_node.get();
-                local_node.is_some_and(|local_node| {
-                    self.reported(local_node.generation_at_start()) < known_generation
-                })
+                self.start_for(by).is_some_and(|start| start.generation < known_generation)
             }
         };
         // Two sides that were recovered without each other must not both stop.
@@ -400,7 +417,7 @@ mod tests {
     use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
     use mailrook_types::{NodeId, Timestamp, feature::LEVEL_FROZEN};
 
-    use super::{Introduction, PeerAdmission, encode};
+    use super::{Introduction, NodeStart, PeerAdmission, StartInfo, encode};
     use crate::member_list::MemberList;
 
     fn record(id: u64, state: NodeState) -> NodeRecord {
@@ -527,6 +544,49 @@ mod tests {
         restarted.member_list.unmark_old_copy().unwrap();
         assert!(!start(0).member_list.is_old_copy());
         node.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn absent_peer_notices_a_revert_after_any_number_of_starts() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, store) = (NodeId(1), dirs[0].path().join("store"));
+        let open = |at: usize| {
+            let list =
+                MemberList::open(dirs[at].path().join("nodes"), NodeId(at as u64 + 1)).unwrap();
+            list.update_from_records(&[1, 2].map(|id| record(id, NodeState::Active))).unwrap();
+            PeerAdmission::new(Arc::new(list))
+        };
+        let peer = open(1);
+        // Returns the peer's verdict if that is up, and the first generation. Others see it anyway.
+        let run = async |is_peer_up: bool| {
+            let options = NodeOptions {
+                first_shards: 1,
+                disk_reserve_bytes: 0,
+                ..NodeOptions::new(store.clone())
+            };
+            let node = Arc::new(Node::open(options, state_machine_factory()).await.unwrap());
+            let admission = open(0);
+            admission.set_open_node(&node);
+            let (start, introduction) = (admission.start_info(NodeId(2)), admission.introduction());
+            let mut verdict = Ok(());
+            if is_peer_up {
+                verdict = peer.check_hello(own, start, introduction).await;
+                let start = encode(&StartInfo::V1(NodeStart { run_id: 1, generation: 0 })).into();
+                admission.check_hello(NodeId(2), start, peer.introduction()).await.unwrap();
+            }
+            let opened_at = node.generation_at_start();
+            node.shutdown().await;
+            (verdict.map_err(|rejection| rejection.code), opened_at)
+        };
+        for is_peer_up in [true, false, false, true, true] {
+            assert_eq!(run(is_peer_up).await.0, Ok(()));
+        }
+
+        // The peer has seen more than this directory has, as after a revert.
+        let known_generation = peer.member_list.generation(own) + (2 << 16);
+        peer.member_list.record_generation(own, known_generation).unwrap();
+        while run(false).await.1 <= known_generation {}
+        assert_eq!(run(true).await.0, Err(PeerRejectionCode::OpenedStaleData { known_generation }));
     }
 
     #[tokio::test(flavor = "multi_thread")]

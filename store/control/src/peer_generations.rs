@@ -33,7 +33,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::timeout};
 
-use crate::files::{self, FileError, damaged};
+use crate::{
+    files::{self, FileError, damaged},
+    unreported_starts::{UNREPORTED_STARTS_FILE, UnreportedStarts},
+};
 
 /// Minimum interval between saves of running peers' generations. Under load, each peer reports a
 /// new generation every second.
@@ -78,7 +81,9 @@ pub(crate) struct PeerGenerations {
     current: Mutex<GenerationsByNode>,
     /// The generations as last saved to disk.
     saved: Mutex<GenerationsByNode>,
-    /// Serialises writes of the file.
+    /// This node's own starts, which are saved with the generations.
+    pub(crate) own_starts: UnreportedStarts,
+    /// Serialises writes of the files.
     writing: Mutex<()>,
     /// True while a write is scheduled.
     is_save_scheduled: AtomicBool,
@@ -112,6 +117,7 @@ impl PeerGenerations {
             }
         }
         Ok(PeerGenerations {
+            own_starts: UnreportedStarts::open(path.with_file_name(UNREPORTED_STARTS_FILE))?,
             path,
             current: Mutex::new(current),
             saved: Mutex::new(saved),
@@ -127,10 +133,8 @@ impl PeerGenerations {
     pub(crate) fn record_start(&self, node: NodeId, start: NodeStart) -> Result<(), u64> {
         let mut current = self.current.lock();
         let last = current.entry(node).or_default();
-        if last.run_id == Some(start.run_id) {
-            return Ok(());
-        }
-        if last.run_id.is_some() && start.generation < last.generation {
+        if last.run_id.is_some_and(|run| run != start.run_id) && start.generation < last.generation
+        {
             return Err(last.generation);
         }
         last.run_id = Some(start.run_id);
@@ -212,13 +216,15 @@ impl PeerGenerations {
         if written.is_ok() {
             self.saved.lock().clone_from(&current);
         }
+        let written = written.and(self.own_starts.save());
         self.save_results.send_replace(written.is_ok());
         written?;
         Ok(current.into_iter().map(|(id, last)| (id, last.generation)).collect())
     }
 
-    /// Waits until the node's run ID is on disk, for at most [`SAVED_WITHIN`].
+    /// Waits until the node's run ID and the contact with it are on disk, for at most [`SAVED_WITHIN`].
     pub(crate) async fn wait_until_run_saved(self: Arc<Self>, node: NodeId) {
+        self.own_starts.mark_reported(node);
         let saving = async {
             let mut save_results = self.save_results.subscribe();
             while !self.is_run_saved(node) {
@@ -238,7 +244,7 @@ impl PeerGenerations {
     fn is_run_saved(&self, node: NodeId) -> bool {
         let run =
             |all: &Mutex<GenerationsByNode>| all.lock().get(&node).and_then(|last| last.run_id);
-        run(&self.current) == run(&self.saved)
+        run(&self.current) == run(&self.saved) && self.own_starts.is_saved()
     }
 }
 

@@ -168,7 +168,7 @@ async fn check_hello(
     let (cluster, node) =
         certified.ok_or("the peer's certificate is not a cluster node certificate")?;
     let peer_hello = NodeHello::decode(frame.body).map_err(|error| error.to_string())?;
-    let own_hello = shared.hello(peer_hello.class);
+    let own_hello = shared.hello(node, peer_hello.class);
     peer_hello.negotiate_version(&own_hello, node).map_err(|error| error.to_string())?;
     if cluster != own_hello.cluster {
         return Err(format!("the peer's certificate is for cluster {cluster:032x}").into());
@@ -201,7 +201,7 @@ async fn start_connection(
     if shared.incoming.lock().len() >= CONNECTIONS_MAX {
         return Err(reject(&mut tls, "too many nodes are connected".into()).await);
     }
-    let hello = Frame::new(FrameKind::Hello, 0, shared.hello(class).encode());
+    let hello = Frame::new(FrameKind::Hello, 0, shared.hello(node, class).encode());
     let result = timeout(HANDSHAKE_TIMEOUT, write_frame(&mut tls, &hello)).await;
     let result = result.map_err(|_| ConnectError::other("timed out sending the hello"))?;
     result.map_err(ConnectError::other)?;

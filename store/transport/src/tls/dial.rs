@@ -95,7 +95,7 @@ async fn exchange_hellos(
     class: TrafficClass,
     mut tls: TlsStream<Box<dyn PeerIo>>,
 ) -> Result<(TlsStream<Box<dyn PeerIo>>, FrameDecoder, NodeHello), ConnectError> {
-    let own_hello = shared.hello(class);
+    let own_hello = shared.hello(to, class);
     let hello = Frame::new(FrameKind::Hello, 0, own_hello.encode());
     write_frame(&mut tls, &hello).await.map_err(ConnectError::other)?;
     let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX);

@@ -100,7 +100,7 @@ pub(crate) async fn connect_through(
         let peer = shared.known_peer(relay);
         let peer = peer.ok_or_else(|| ConnectError::other("the peer was removed"))?;
         let mut outer = connect_directly(shared, &peer).await?;
-        let hello = shared.hello(TrafficClass::Consensus).encode();
+        let hello = shared.hello(relay, TrafficClass::Consensus).encode();
         let request = Frame::new(FrameKind::Relay, to.0, hello);
         let exchange = async {
             let written = write_frame(&mut outer.tls, &request).await;

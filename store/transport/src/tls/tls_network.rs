@@ -90,9 +90,9 @@ pub trait HandshakePolicy: Send + Sync + 'static {
     /// Called from the connection's reader task, so it must not block.
     fn check_introduction(&self, from: NodeId, introduction: Bytes) -> Result<(), PeerRejection>;
 
-    /// Returns opaque startup information for this process, sent only in hellos, at most
+    /// Returns opaque startup information for a peer, sent only in hellos, at most
     /// [`INTRODUCTION_BYTES_MAX`] bytes.
-    fn start_info(&self) -> Bytes {
+    fn start_info(&self, _to: NodeId) -> Bytes {
         Bytes::new()
     }
 
@@ -182,11 +182,11 @@ impl NetworkState {
     }
 
     /// Builds this node's hello frame.
-    pub(crate) fn hello(&self, class: TrafficClass) -> NodeHello {
+    pub(crate) fn hello(&self, to: NodeId, class: TrafficClass) -> NodeHello {
         let mut introduction = self.handshake_policy.introduction();
         debug_assert!(introduction.len() <= INTRODUCTION_BYTES_MAX);
         introduction.truncate(INTRODUCTION_BYTES_MAX);
-        let mut start_info = self.handshake_policy.start_info();
+        let mut start_info = self.handshake_policy.start_info(to);
         debug_assert!(start_info.len() <= INTRODUCTION_BYTES_MAX);
         start_info.truncate(INTRODUCTION_BYTES_MAX);
         NodeHello {

@@ -48,7 +48,7 @@ impl SimNet {
     fn greet(&self, node: NodeId, others: &[NodeId]) -> Vec<String> {
         let pairs = others.iter().flat_map(|other| [(node, *other), (*other, node)]);
         let judged = pairs.filter_map(|(from, to)| {
-            let (introduction, start) = self.inner.lock().introduction_of(from)?;
+            let (introduction, start) = self.inner.lock().introduction_of(from, to)?;
             self.judge((from, to), start, introduction)
         });
         judged.collect()
@@ -154,19 +154,19 @@ impl Inner {
 
     fn introduce(&mut self, node: NodeId, to: NodeId) {
         let hears = self.nodes.get(&to).is_some_and(|to| to.introduce.is_some());
-        if hears && let Some((introduction, start)) = self.introduction_of(node) {
+        if hears && let Some((introduction, start)) = self.introduction_of(node, to) {
             let number = self.number();
             self.send(node, to, What::Ping(number, introduction, start));
         }
     }
 
     /// Introduction and start info of a node.
-    fn introduction_of(&self, node: NodeId) -> Option<(bytes::Bytes, bytes::Bytes)> {
+    fn introduction_of(&self, node: NodeId, to: NodeId) -> Option<(bytes::Bytes, bytes::Bytes)> {
         let present = self.nodes.get(&node)?;
         let policy = present.introduce.as_ref()?;
         // The sender's monotonic clock counts.
         let _host = present.handle.enter();
-        Some((policy.introduction(), policy.start_info()))
+        Some((policy.introduction(), policy.start_info(to)))
     }
 
     /// Sets the state of the link to `of`, as `node` sees it.
