@@ -25,6 +25,7 @@ use tokio::{sync::Notify, time::timeout};
 use crate::{
     Decision, DirectoryFacts, Member, NodeDescription, Plan, PlanRecord, RecoveryChannel,
     RecoveryError, RecoveryFiles, RecoveryProblem, Reply, Request, Response, Stage,
+    fork::read_page,
     protocol::decode_reply,
     return_record::{ReturnRecord, ReturnStage},
 };
@@ -225,8 +226,13 @@ impl RecoveryAgent {
                 return Err(RecoveryError::Interrupted("the takeover is not recorded yet".into()));
             }
             Request::ReadFork { shard, offset } => {
+                let path = self.files.fork_path(shard);
+                return blocking(move || read_page(&path, offset).map(Response::Page)).await;
+            }
+            Request::ReadDirectory { by, offset } => {
                 let files = self.files.clone();
-                return blocking(move || files.read_fork(shard, offset).map(Response::Page)).await;
+                let page = blocking(move || files.lend_directory(&access, (by, offset))).await;
+                return page.map(Response::Page);
             }
             Request::ReadLog { shard, after } => return access.read_log(shard, after).await,
             _ => {}
@@ -364,6 +370,10 @@ impl RecoveryAgent {
         // Every node caches the directory, whose versions a recovered meta group may use again.
         let is_meta = decision.groups.contains_key(&ShardId::META);
         record.decide(decision);
+        let has_directory = record.superseded().any(|shard| shard == ShardId::META);
+        if record.superseded().next().is_some() && !has_directory {
+            self.borrow_directory(&record).boxed().await?;
+        }
         let restarts = is_meta || record.changes_store();
         self.save(record.at(if restarts { Stage::Decided } else { Stage::Applied })).await?;
         self.awaits_restart.fetch_or(restarts, Ordering::AcqRel);
@@ -378,7 +388,7 @@ impl RecoveryAgent {
 }
 
 impl NodeAccess {
-    fn surviving(&self) -> Result<Vec<SurvivingReplica>, RecoveryError> {
+    pub(crate) fn surviving(&self) -> Result<Vec<SurvivingReplica>, RecoveryError> {
         Ok(match &self.replicas {
             LocalReplicas::Running(node) => running(node)?.surviving_replicas(),
             LocalReplicas::Offline(store) => store.surviving_replicas(),

@@ -7,6 +7,7 @@
 //! recovery/fork/SHARD                   the group's state at this node's takeover, until the merge
 //! recovery/return                       this node's latest return after a takeover or a revert
 //! recovery/merge/                       progress of its merge
+//! recovery/directory                    account directory for that merge, if the node had none
 //! store/LEVEL                           highest feature level that a standalone server has reached
 //! ```
 
@@ -100,7 +101,7 @@ impl RecoveryFiles {
             store.close();
             changed.map_err(|error| {
                 // Without the plan, the replicas that are not given up yet would never be merged.
-                let alternative = match record.is_superseded(ShardId::META) {
+                let alternative = match record.superseded().next().is_some() {
                     true => String::new(),
                     false => format!(", or delete {} and repeat `mailrook recover`", self.plan_path().display()),
                 };

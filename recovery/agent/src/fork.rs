@@ -7,7 +7,7 @@ use std::{
     fs,
     io::{self, Read, Seek},
     ops::ControlFlow,
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use mailrook_cluster::{
@@ -43,10 +43,17 @@ mailrook_kv::wire_format!(ForkRecord, "record of a fork");
 impl ForkRecord {
     /// Applies the replica's entries from before `term_end`, and reads the result.
     fn take(replica: &SurvivingReplica, term_end: u64) -> Result<ForkRecord, ApplyError> {
-        let shard = replica.shard();
-        let position = replica.apply_log(&*state_machine_factory()(shard), term_end)?;
+        let position = replica.apply_log(&*state_machine_factory()(replica.shard()), term_end)?;
+        Ok(ForkRecord::read(replica, position)?)
+    }
+
+    /// Reads the replica's tables, which are at `position`.
+    pub(crate) fn read(
+        replica: &SurvivingReplica,
+        position: ImportPosition,
+    ) -> Result<ForkRecord, KvError> {
         let read = |view: &dyn ReadView| -> Result<ForkRecord, KvError> {
-            if shard != ShardId::META {
+            if replica.shard() != ShardId::META {
                 let (skips, records) = (skip_count(view)?, read_outline(view)?);
                 return Ok(ForkRecord { position, skips, records });
             }
@@ -58,7 +65,7 @@ impl ForkRecord {
             Ok(ForkRecord { position, skips: 0, records })
         };
         let closed = || KvError::Engine("the tables are closed".to_owned());
-        Ok(replica.read_tables(read).ok_or_else(closed)??)
+        replica.read_tables(read).ok_or_else(closed)?
     }
 }
 
@@ -95,25 +102,25 @@ impl RecoveryFiles {
         Ok(())
     }
 
-    /// Reads a part of a group's record. It is empty at the end, or if there is no record.
-    pub(crate) fn read_fork(&self, shard: ShardId, offset: u64) -> Result<Vec<u8>, RecoveryError> {
-        let (path, mut page) = (self.fork_path(shard), Vec::new());
-        let read = fs::File::open(&path).and_then(|mut file| {
-            file.seek(io::SeekFrom::Start(offset))?;
-            file.take(PAGE_BYTES.get() as u64).read_to_end(&mut page)
-        });
-        match read {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(&path)(error)),
-            _ => Ok(page),
-        }
-    }
-
     pub(crate) fn fork_folder(&self) -> PathBuf {
         self.recovery.join("fork")
     }
 
-    fn fork_path(&self, shard: ShardId) -> PathBuf {
+    pub(crate) fn fork_path(&self, shard: ShardId) -> PathBuf {
         self.fork_folder().join(shard.to_string())
+    }
+}
+
+/// Reads a part of a record's file. It is empty at the end, or if there is no file.
+pub(crate) fn read_page(path: &Path, offset: u64) -> Result<Vec<u8>, RecoveryError> {
+    let mut page = Vec::new();
+    let read = fs::File::open(path).and_then(|mut file| {
+        file.seek(io::SeekFrom::Start(offset))?;
+        file.take(PAGE_BYTES.get() as u64).read_to_end(&mut page)
+    });
+    match read {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(path)(error)),
+        _ => Ok(page),
     }
 }
 
@@ -124,26 +131,33 @@ impl RecoveryAgent {
         nodes: &[NodeId],
         shard: ShardId,
     ) -> Result<Option<ForkRecord>, RecoveryError> {
-        let (own, mut forks) = (self.access()?.identity.1, Vec::new());
-        for node in nodes.iter().copied() {
-            let mut bytes = Vec::new();
-            loop {
-                let read = Request::ReadFork { shard, offset: bytes.len() as u64 };
-                let read = if node == own { read } else { read.relayed(node, String::new()) };
-                match self.call(read).await? {
-                    Response::Page(page) if !page.is_empty() => bytes.extend(page),
-                    _ => break,
-                }
-            }
-            match ForkRecord::decode(&bytes) {
-                Ok(fork) => forks.push(fork),
-                Err(_) if bytes.is_empty() => {}
-                Err(error) => {
-                    tracing::error!(%node, %shard, %error, "cannot read the record of the group's fork")
-                }
-            }
+        let mut forks = Vec::new();
+        for node in nodes {
+            forks.extend(
+                self.fetch_record(*node, |offset| Request::ReadFork { shard, offset }).await?,
+            );
         }
         Ok(forks.into_iter().min_by_key(|fork| fork.position.index))
+    }
+
+    /// Reads a record from a node, with a request for each offset; `None` if it is missing or damaged.
+    pub(crate) async fn fetch_record(
+        &self,
+        node: NodeId,
+        request: impl Fn(u64) -> Request,
+    ) -> Result<Option<ForkRecord>, RecoveryError> {
+        let (own, mut bytes) = (self.access()?.identity.1, Vec::new());
+        loop {
+            let read = request(bytes.len() as u64);
+            let read = if node == own { read } else { read.relayed(node, String::new()) };
+            match self.call(read).await? {
+                Response::Page(page) if !page.is_empty() => bytes.extend(page),
+                _ => break,
+            }
+        }
+        let record = (!bytes.is_empty()).then(|| ForkRecord::decode(&bytes));
+        let log = |error: &mailrook_kv::RecordError| tracing::error!(%node, %error, "cannot read the record of a group's fork");
+        Ok(record.and_then(|record| record.inspect_err(log).ok()))
     }
 }
 

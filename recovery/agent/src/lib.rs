@@ -16,6 +16,7 @@
 
 mod agent;
 mod assessment;
+mod borrowed_directory;
 mod coordinator;
 mod files;
 mod follow_up;

@@ -134,7 +134,12 @@ impl PlanRecord {
     pub(crate) fn changes_store(&self) -> bool {
         self.own_groups().next().is_some()
             || self.plan.old_copies.contains(&self.node)
-            || self.is_superseded(ShardId::META)
+            || self.superseded().next().is_some()
+    }
+
+    /// Lists the node's replicas that are [superseded](PlanRecord::is_superseded).
+    pub(crate) fn superseded(&self) -> impl Iterator<Item = ShardId> {
+        self.set_aside.iter().copied().filter(|shard| self.is_superseded(*shard))
     }
 
     /// True if the group goes on from a reverted node, and this one was not reverted. Its replica may

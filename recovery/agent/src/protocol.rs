@@ -49,6 +49,8 @@ pub enum Request {
     Keep,
     /// Gives up the node's history for that of a takeover, unless its latest plan is not `plan`.
     Yield { plan: u64, takeover: u64 },
+    /// Reads the node's account directory for the node `by`, from this byte on.
+    ReadDirectory { by: NodeId, offset: u64 },
 }
 
 /// Result of a request.

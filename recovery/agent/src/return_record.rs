@@ -73,6 +73,8 @@ impl RecoveryFiles {
         {
             return Err(at(&plan)(error));
         }
+        // The progress of an interrupted merge says nothing about this one.
+        drop(fs::remove_dir_all(self.merge_folder()));
         // The operator has chosen the other node's history, even if that node was reverted.
         MemberList::forget_generations(&self.cluster).map_err(RecoveryError::failed)?;
         let mut store = match opened {
@@ -85,28 +87,20 @@ impl RecoveryFiles {
         self.save_return(&ReturnRecord { stage: ReturnStage::Unmerged, ..record })
     }
 
-    /// Gives up the replicas that lose to those of reverted nodes, so that they are merged. That needs
-    /// this node's own directory, which says whose mail they hold.
+    /// Gives up the replicas that lose to those of reverted nodes, so that they are merged.
     pub(crate) fn give_up_superseded(
         &self,
         store: &mut QuorumRecovery,
         plan: &PlanRecord,
     ) -> Result<(), RecoveryError> {
-        if !plan.is_superseded(ShardId::META) {
+        if plan.superseded().next().is_none() {
             return Ok(());
         }
-        let before = self.load_return()?;
-        // After a crash, the directory may have been given up already.
-        if before.as_ref().is_none_or(|of| of.stage != ReturnStage::Superseded) {
-            let mut replicas = store.surviving_replicas().into_iter();
-            let directory = replicas.find(|replica| replica.shard() == ShardId::META);
-            if !directory.is_some_and(|of| of.report(false).is_ok_and(|of| of.is_intact())) {
-                return Ok(());
-            }
-            let (takeover, left) = before.map(|of| (of.takeover, of.left)).unwrap_or_default();
-            let stage = ReturnStage::Superseded;
-            self.save_return(&ReturnRecord { node: plan.node, takeover, stage, left })?;
-        }
+        drop(fs::remove_dir_all(self.merge_folder()));
+        let (takeover, left) =
+            self.load_return()?.map(|of| (of.takeover, of.left)).unwrap_or_default();
+        let stage = ReturnStage::Superseded;
+        self.save_return(&ReturnRecord { node: plan.node, takeover, stage, left })?;
         let machines = &state_machine_factory();
         let given_up = store.give_up_replicas(machines, |shard| plan.is_superseded(shard));
         given_up.map_err(RecoveryError::failed)

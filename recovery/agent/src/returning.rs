@@ -121,6 +121,7 @@ impl RecoveryAgent {
         }
 
         drop(fs::remove_dir_all(self.files().merge_folder()));
+        drop(fs::remove_file(self.files().borrowed_directory_path()));
         let node = self.access()?.node()?;
         blocking(move || node.release_former_tables().map_err(RecoveryError::failed)).await?;
         Fork::forget_node(client, record.node).await.map_err(RecoveryError::failed)?;
@@ -187,8 +188,9 @@ impl RecoveryAgent {
         fs::create_dir_all(&work_dir).map_err(RecoveryError::failed)?;
         // A shard that is unavailable must not hold back the others' mail.
         drop(self.skip_past(client, &skips).await);
-        let cold = client.cold().clone();
+        let (cold, files) = (client.cold().clone(), self.files().clone());
         let left = blocking(move || {
+            let borrowed = files.borrowed_directory().filter(|_| cause == ForkCause::Revert);
             // Without the directory's record, a missing one does not show that a shard is new.
             let is_new = |shard: &&ShardId| {
                 forks.contains_key(&ShardId::META) && !forks.contains_key(*shard)
@@ -196,7 +198,8 @@ impl RecoveryAgent {
             for shard in tables.keys().filter(is_new) {
                 node.forget_former_group(*shard).map_err(RecoveryError::failed)?;
             }
-            let mut outcome = run_merger(&*merger, &tables, (forks, cause), &cold, &work_dir)?;
+            let mut outcome =
+                run_merger(&*merger, (&tables, borrowed), (forks, cause), &cold, &work_dir)?;
             // The merge has reported the accounts on groups of which this node has no tables.
             outcome.damaged.retain(|shard| tables.contains_key(shard));
             let known = tables.iter().filter(|(_, tables)| tables.is_damaged);
@@ -230,9 +233,8 @@ impl RecoveryAgent {
 
 fn run_merger(
     merger: &dyn HistoryMerger,
-    tables: &BTreeMap<ShardId, FormerTables>,
+    (tables, borrowed): (&BTreeMap<ShardId, FormerTables>, Option<ForkRecord>),
     (forks, cause): (BTreeMap<ShardId, ForkRecord>, ForkCause),
-
     cold: &ColdReader,
     work_dir: &Path,
 ) -> Result<MergeOutcome, RecoveryError> {
@@ -244,6 +246,12 @@ fn run_merger(
     let forks: Result<BTreeMap<ShardId, (_, ImportPosition)>, KvError> =
         forks.into_iter().map(load).collect();
     let (forks, mut groups) = (forks.map_err(RecoveryError::failed)?, BTreeMap::new());
+    let borrowed = borrowed.map(|record| load((ShardId::META, record))).transpose();
+    let borrowed = borrowed.map_err(RecoveryError::failed)?;
+    if let Some((shard, (view, position))) = &borrowed {
+        let end = ReturnedState { view, position: *position };
+        groups.insert(*shard, ReturnedGroup { fork: None, end });
+    }
     let fetch = |part: &ColdPart| -> Result<Vec<u8>, TierError> {
         Ok(read_parts(&*cold.store()?, &[*part], 0)?.concat())
     };

@@ -297,7 +297,7 @@ fn describe_revert(survey: &Survey<'_>, plan: &Plan) -> String {
         false => format!("Reverted to an earlier state, and to be brought up to date: {old}."),
         true => format!(
             "Reverted to an earlier state, but in service since: {old}. That data stays. Each other \
-             node that holds the account directory adds the mail, accounts and revocations that only it \
+             node adds the mail, accounts and revocations that only it \
              has. Its other changes are given up."
         ),
     }

@@ -78,7 +78,7 @@ impl BackupMerge<'_> {
         Merge { server, observer, is_pending: &is_pending }.run(&merged, &mut report)?;
         report.notes.insert(format!(
             "Mail and revocations that had not reached the backup by {} cannot be listed. They are lost, \
-             unless a former primary returns.",
+             unless a node that has them returns.",
             end.target_time().rfc3339()
         ));
         report.notes.extend(end.damage_warnings());

@@ -1,0 +1,68 @@
+//! The account directory for a node whose shards lose to those of reverted nodes, while it has no
+//! directory to give up with them. Only one from its own history says whose mail they hold, because the
+//! reverted nodes may have assigned the same IDs again.
+
+use std::{fs, path::PathBuf};
+
+use mailrook_types::{NodeId, ShardId};
+
+use crate::{
+    NodeAccess, PlanRecord, RecoveryAgent, RecoveryError, RecoveryFiles, Request,
+    agent::blocking,
+    files::write,
+    fork::{ForkRecord, read_page},
+};
+
+impl RecoveryAgent {
+    /// Stores the latest directory of the nodes that were not reverted. They still have it, because none
+    /// restarts before all have the decision.
+    pub(crate) async fn borrow_directory(&self, record: &PlanRecord) -> Result<(), RecoveryError> {
+        let (plan, mut all) = (&record.plan, Vec::new());
+        for node in plan.survivors.difference(&plan.old_copies) {
+            let request = |offset| Request::ReadDirectory { by: record.node, offset };
+            match self.fetch_record(*node, request).await {
+                Err(RecoveryError::Unsupported) => {}
+                fetched => all.extend(fetched?),
+            }
+        }
+        let Some(latest) = all.into_iter().max_by_key(|of| of.position.time_ms) else {
+            return Ok(());
+        };
+        let path = self.files().borrowed_directory_path();
+        blocking(move || write(&path, &latest.encode())).await
+    }
+}
+
+impl RecoveryFiles {
+    /// Reads a part of this node's directory, as it was at the request for the first.
+    pub(crate) fn lend_directory(
+        &self,
+        access: &NodeAccess,
+        (by, offset): (NodeId, u64),
+    ) -> Result<Vec<u8>, RecoveryError> {
+        let path = self.recovery.join(format!("work/directory-{by}"));
+        if offset == 0 {
+            let replica = access.surviving()?.into_iter().find(|of| of.shard() == ShardId::META);
+            let record = replica.and_then(|replica| {
+                let report = replica.report(false).ok().filter(|report| report.is_intact())?;
+                ForkRecord::read(&replica, report.applied).ok()
+            });
+            let Some(record) = record else { return Ok(Vec::new()) };
+            write(&path, &record.encode())?;
+        }
+        let page = read_page(&path, offset)?;
+        if page.is_empty() {
+            drop(fs::remove_file(path));
+        }
+        Ok(page)
+    }
+
+    /// Reads the borrowed directory; `None` if there is none, or if it is damaged.
+    pub(crate) fn borrowed_directory(&self) -> Option<ForkRecord> {
+        ForkRecord::decode(&fs::read(self.borrowed_directory_path()).ok()?).ok()
+    }
+
+    pub(crate) fn borrowed_directory_path(&self) -> PathBuf {
+        self.recovery.join("directory")
+    }
+}
