@@ -82,7 +82,7 @@ pub use recovery_points::{NearestRecoveryPoints, exact_time};
 pub use retention::Retention;
 pub use secrets::RepositorySecrets;
 pub use signed::RepositoryId;
-pub use sites::{NextSite, Site, find_site, sites, take_site};
+pub use sites::{NextSite, Site, find_site, later_sites, sites, take_site};
 pub use snapshot::{
     GroupManifest, GroupPosition, GroupSummary, SnapshotFacts, SnapshotId, SnapshotSummary,
 };

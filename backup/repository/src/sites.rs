@@ -70,6 +70,19 @@ pub fn sites(target: &BackupTarget) -> Result<Vec<Site>, BackupError> {
     Ok(sites)
 }
 
+/// Lists the sites that began after the one in the repository `own`, and have written since `since_ms`.
+pub fn later_sites(own: &BackupTarget, since_ms: i64) -> Result<Vec<Site>, BackupError> {
+    let (location, named) = own.split_site();
+    let mut later = Vec::new();
+    for number in site_numbers(&*storage::open(&location)?)? {
+        if number > named.unwrap_or(FIRST) {
+            later
+                .extend(read_site(&location, number)?.filter(|site| site.last_ms > Some(since_ms)));
+        }
+    }
+    Ok(later)
+}
+
 /// Finds the repository to read in `target`: that of the newest site with a `wanted` snapshot, or
 /// else with any. The repository that `own` returns takes precedence over newer ones.
 pub fn find_site(
@@ -261,6 +274,17 @@ mod tests {
         assert_eq!(find(location, Some(&first), i64::MAX), first);
         assert_eq!(find(location, Some(&third), i64::MAX), second);
         assert_eq!(find(&listed[1].path.parse().unwrap(), Some(&second), i64::MAX), first);
+    }
+
+    #[test]
+    fn later_site_is_listed_while_it_writes() {
+        let place = support::Site::new();
+        let [first, second, _] =
+            [&[1000, 3000][..], &[2000], &[]].map(|times_ms| add_site(&place.target, times_ms));
+        let list =
+            |own, ms| Vec::from_iter(later_sites(own, ms).unwrap().into_iter().map(|of| of.target));
+        assert_eq!(list(&first, 1500), std::slice::from_ref(&second));
+        assert_eq!([list(&first, 2500), list(&second, 0)], [[], []]);
     }
 
     #[test]

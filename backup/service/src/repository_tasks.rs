@@ -1,7 +1,7 @@
 //! Repository maintenance: pruning and periodic verification.
 
 use mailrook_admin_api::BackupPruned;
-use mailrook_backup::{Retention, VerifyDepth};
+use mailrook_backup::{Retention, VerifyDepth, later_sites};
 use mailrook_config::BackupConfig;
 use mailrook_types::{Timestamp, millis};
 use tracing::{info, warn};
@@ -10,6 +10,9 @@ use super::{error::TaskError, job::BackupJob, records::SnapshotRecord, worker::l
 
 /// Maximum number of problems listed individually.
 const PROBLEMS_MAX: usize = 5;
+
+/// Time for which another site is reported after its last write.
+const RIVAL_REPORTED_MS: i64 = 86_400_000;
 
 /// Prunes according to the configured retention, or only reports what that would free. Blocks.
 ///
@@ -72,6 +75,8 @@ pub struct RepositoryCheck {
     pub damage: Option<String>,
     /// Time of the last successful `backup verify`, in Unix milliseconds.
     pub verified_ms: Option<i64>,
+    /// Report of a later site that writes to the same location.
+    pub rival: Option<String>,
 }
 
 /// Checks for damage that a new snapshot would repair. `last` is the most recent snapshot. Blocks.
@@ -86,7 +91,16 @@ pub fn check(job: &BackupJob, last: &SnapshotRecord) -> Result<RepositoryCheck, 
         health.problems.insert(0, lost);
     }
     let verified_ms = writer.last_verification(Timestamp::now().0)?;
-    Ok(RepositoryCheck { damage: summary(job, &health.problems), verified_ms })
+    // The other site's files are no concern of this check.
+    let later = later_sites(&job.target()?, Timestamp::now().0 - RIVAL_REPORTED_MS);
+    let rival = later.unwrap_or_default().first().map(|site| {
+        format!(
+            "another site, such as a rehearsal, has written to {} within the last day, so a restore needs \
+             --from. Unset `backup.to` there if it is one",
+            site.path
+        )
+    });
+    Ok(RepositoryCheck { damage: summary(job, &health.problems), verified_ms, rival })
 }
 
 /// One-line summary of a repository's problems; `None` if there are none.

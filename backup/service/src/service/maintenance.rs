@@ -59,6 +59,8 @@ pub struct MaintenanceState {
     /// True if the last check found damage in the repository; false if the check merely failed to
     /// run.
     needs_repair: bool,
+    /// Report of another site in the same location.
+    rival: Option<String>,
     repaired_at: Option<Instant>,
     /// Duration of the last health check of the repository.
     check_took: Duration,
@@ -92,7 +94,7 @@ impl Task {
 impl MaintenanceState {
     /// Problems to show in the status. Prune failures are in the shared records instead.
     pub fn problems(&self) -> Vec<String> {
-        let problems = [&self.check.problem, &self.verify.problem];
+        let problems = [&self.check.problem, &self.verify.problem, &self.rival];
         problems.into_iter().flatten().cloned().collect()
     }
 
@@ -210,7 +212,10 @@ impl BackupService {
         if let Some(time_ms) = checked.as_ref().ok().and_then(|check| check.verified_ms) {
             self.record_manual_verification(&id, time_ms).await;
         }
-        let checked = checked.map(|check| check.damage);
+        let checked = checked.map(|check| {
+            self.maintenance.lock().rival = check.rival;
+            check.damage
+        });
         let is_outdated = (self.records.lock().last.as_ref()).is_none_or(|last| last.id != id);
         let mut state = self.maintenance.lock();
         if is_outdated {

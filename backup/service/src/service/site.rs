@@ -9,7 +9,10 @@ use std::{convert::Infallible, time::Duration};
 use mailrook_backup::{BackupError, BackupTarget, sites, take_site};
 use mailrook_recovery_state::{RepositoryCheck, SiteOrigin, SiteState, holds_mail};
 use mailrook_types::Timestamp;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout},
+};
 use tracing::{info, warn};
 
 use super::{BackupService, TICK};
@@ -22,6 +25,9 @@ use crate::{
 
 /// Time for which requests to a bucket are retried. Sessions may be waiting for the result.
 const RETRY_FOR: Duration = Duration::from_secs(2);
+
+/// Longest delay of a start by the first archiving round.
+const FIRST_ROUND_WAIT: Duration = Duration::from_secs(2);
 
 /// Age at which a cluster is in use even without stored mail: it may only relay or proxy.
 const NEW_FOR: Duration = Duration::from_secs(7 * 86_400);
@@ -56,7 +62,7 @@ impl BackupService {
     }
 
     /// Has unknown recipients deferred until the next archiving round, which notices a revert. Call
-    /// this at the start, before mail is accepted. It does not access the repository.
+    /// this at the start, before mail is accepted. A slow repository delays it by two seconds.
     pub async fn begin_revert_check(&self) {
         let begin = async {
             let Some(repository) = self.read_site().await?.repository() else {
@@ -66,7 +72,16 @@ impl BackupService {
                 return Ok(());
             }
             let now = Some(Timestamp::now());
-            self.change_site(|state| state.unchecked_since = now).await
+            self.change_site(|state| state.unchecked_since = now).await?;
+            // A node that leads already may be all of a reverted site, whose first round skips the UIDs.
+            let deadline = Instant::now() + FIRST_ROUND_WAIT;
+            while self.leads_meta_group()
+                && self.archive.lock().is_none()
+                && Instant::now() < deadline
+            {
+                sleep(Duration::from_millis(10)).await;
+            }
+            Ok::<_, ServiceError>(())
         };
         if let Err(error) = begin.await {
             warn!(%error, "cannot defer unknown recipients until the backup has been checked");
