@@ -132,6 +132,19 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         // Refused links are down, so advice about the network would mislead.
         return;
     }
+    let lacks_credentials = |node: &PeerNodeStatus| node.fault() == Some(LinkFault::UnknownCa);
+    for PeerNodeStatus { name, address, .. } in view.nodes.iter().filter(|of| lacks_credentials(of))
+    {
+        notes.add(
+            Severity::Broken,
+            format!(
+                "The node {name} responds at {address} with a certificate from an unknown CA: its data \
+                 directory may be empty, or it or this node was reverted to before a CA rotation."
+            ),
+            "Check with `mailrook status` on that node, and mount its disk if that is missing. Otherwise, \
+             switch off the empty or reverted node, which cannot rejoin, and treat it as lost on the others.",
+        );
+    }
     if super::pair::judge_absent_partner(notes, view) {
         return;
     }
@@ -169,26 +182,11 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
              stalled. {last_resort}: see docs/guides/operations/emergency.md."
         ),
     );
-    let lacks_credentials = |node: &PeerNodeStatus| node.fault() == Some(LinkFault::UnknownCa);
     let is_absent = |node: &PeerNodeStatus| is_down(node) && !lacks_credentials(node);
     if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
         notes.add(Severity::Broken, "No other node can be reached.", SEEDS_ADVICE);
     }
-    for node in view.nodes.iter().filter(|node| is_down(node)) {
-        if lacks_credentials(node) {
-            let PeerNodeStatus { name, address, .. } = node;
-            notes.add(
-                Severity::Broken,
-                format!(
-                    "The node {name} responds at {address} with a certificate from an unknown CA: \
-                     its data directory may be empty."
-                ),
-                "Check with `mailrook status` on that node, and mount its disk if that is missing. \
-                 Empty nodes cannot rejoin without a quorum: if most nodes have lost their data, \
-                 switch them off and run `mailrook recover` as above.",
-            );
-            continue;
-        }
+    for node in view.nodes.iter().filter(|node| is_absent(node)) {
         notes.add(
             Severity::Broken,
             format!("The node {} cannot be reached: {}.", node.name, node.in_words()),

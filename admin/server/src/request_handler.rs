@@ -22,13 +22,13 @@ use mailrook_net::BlockingPool;
 use mailrook_sender::DsnGenerator;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, MailQueue, Mailstore, SharedTables, StoreError,
+    AccountDirectory, DirectoryCalls, MailQueue, Mailstore, SharedTables, StoreError, StoreFuture,
     meta::{
         AccountRecord, AliasRecord, Credential, CredentialScope, MetaCommand, MetaRefusal,
         NewAccount, meta_command, meta_query,
     },
 };
-use mailrook_types::{Address, Domain, NodeId, SpecialUse, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, NodeId, SpecialUse, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
@@ -102,6 +102,10 @@ pub trait ServerHost: Send + Sync + 'static {
     /// Erases deleted mail from the files of all nodes.
     fn erase_deleted(&self, _no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
         Box::pin(async { Err(AdminError::Refused("this server has no data files".to_owned())) })
+    }
+    /// True if an account has cancelled the delayed submission that has this ID in the mail log.
+    fn has_canceled<'a>(&'a self, _: AccountId, _log_id: &'a str) -> StoreFuture<'a, bool> {
+        Box::pin(async { Ok(false) })
     }
     /// Requests a shutdown.
     fn stop(&self);

@@ -65,6 +65,12 @@ impl RequestHandler {
         let prepared = spawn_blocking(move || prepare(&octets)).await;
         let (mut mail, key) =
             prepared.map_err(|error| AdminError::Internal(error.to_string()))??;
+        // Without a known fork, the other history's mail may be from before it.
+        if let Some(sender) = mail.envelope.account.filter(|_| mail.envelope.custody.is_scheduled)
+            && self.host.has_canceled(sender, &mail.envelope.log_id).await?
+        {
+            return Ok(PolicyState::Unchanged);
+        }
         let queued = self.queued_recipients(&mail).await?;
         let kind = HoldKind::Ordinary(HoldReason::Restore);
         let hold = JobHold::new(kind, "", HoldOwner::Site, Timestamp::now());

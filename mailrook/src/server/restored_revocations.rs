@@ -7,7 +7,7 @@ use mailrook_admin_server::RequestHandler;
 use mailrook_config::Config;
 use mailrook_restore::later_revocations::PendingRevocations;
 use mailrook_supervisor::{Schedule, Supervisor};
-use tracing::warn;
+use tracing::{error, warn};
 
 /// Interval between attempts. A restore onto several machines lacks shards until all have joined.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,7 +26,11 @@ pub(super) async fn repeat(
     }
     let (schedule, context) = (Schedule::every(RETRY_INTERVAL), Arc::new((file, admin.clone())));
     jobs.spawn_periodic("restored-revocations", schedule, context, |context| {
-        Box::pin(async { attempt(&context.0, &context.1).await.map(drop) })
+        Box::pin(async {
+            let waiting =
+                || io::Error::other("revocations from after the restored time wait for a shard");
+            attempt(&context.0, &context.1).await?.then_some(()).ok_or_else(waiting)
+        })
     });
     Ok(())
 }
@@ -42,7 +46,8 @@ async fn attempt(file: &PendingRevocations, admin: &RequestHandler) -> io::Resul
         match admin.handle(revocation.request.clone()).await {
             Ok(_) => warn!(what, "repeated a revocation from after the time of the restore"),
             Err(AdminError::Unavailable(_)) => left.push(revocation),
-            Err(error) => warn!(what, %error, "cannot repeat a revocation"),
+            // An error in the log shows in `status`.
+            Err(error) => error!(what, %error, "cannot repeat a revocation: revoke it by hand"),
         }
     }
     file.write(&left).map(|()| left.is_empty())

@@ -39,9 +39,9 @@ use mailrook_sender::{DsnGenerator, ReturnPaths};
 use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_server::DomainSigners;
-use mailrook_store_api::Mailstore as _;
+use mailrook_store_api::{Mailstore as _, StoreError, StoreFuture};
 use mailrook_store_client::StoreClient;
-use mailrook_types::{AddressPattern, Domain, ShardId, Timestamp};
+use mailrook_types::{AccountId, AddressPattern, Domain, ShardId, Timestamp};
 use murder_proxy::MailAccessProtocol;
 use murder_proxy_sessions::{ClientDrain, StallLog};
 use parking_lot::RwLock;
@@ -53,6 +53,7 @@ use super::{
     early_listeners::EarlyListeners,
     failed_logins, filter,
     health::{Freshness, HealthMetrics},
+    scheduled_mail::ScheduledMailboxes,
     site_settings::NodeSettings,
     store::StoreServices,
     verdict_counters::VerdictCounters,
@@ -440,6 +441,16 @@ fn shard_loads(client: &StoreClient) -> Vec<(Vec<(&'static str, String)>, u64)> 
 }
 
 impl ServerHost for RunningServer {
+    fn has_canceled<'a>(&'a self, account: AccountId, log_id: &'a str) -> StoreFuture<'a, bool> {
+        let client = self.store.read().as_ref().map(|store| store.client.clone());
+        Box::pin(async move {
+            let stopping = || StoreError::Unavailable("the server is stopping".to_owned());
+            ScheduledMailboxes(client.ok_or_else(stopping)?)
+                .mail()
+                .is_canceled(account, log_id)
+                .await
+        })
+    }
     fn reporter(&self) -> DsnGenerator {
         let store = self.store.read().clone();
         let config = self.config.read();

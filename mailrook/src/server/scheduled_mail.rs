@@ -16,7 +16,7 @@ impl ScheduledMailboxes {
         Ok(())
     }
 
-    fn mail(&self) -> ScheduledMail<'_> {
+    pub(super) fn mail(&self) -> ScheduledMail<'_> {
         ScheduledMail { mailstore: &self.0, tables: &self.0, queue: &self.0 }
     }
 }

@@ -83,7 +83,7 @@ pub(crate) fn diagnose(
             },
             match standby.map(|node| cluster.name(node.id)) {
                 Some(name) => format!(
-                    "Keep {name} running, so that it catches up as the standby. If it is lost for \
+                    "{name} catches up as the standby while it runs. If it is lost for \
                      good, run `mailrook node replace {name}`."
                 ),
                 None => "Add a node with `mailrook node token`, or return a drained, full or failed one to service.".to_owned(),

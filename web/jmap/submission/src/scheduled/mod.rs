@@ -110,6 +110,15 @@ impl ScheduledMail<'_> {
         })
     }
 
+    /// True if the account has canceled this delayed message. The record ends a day after its date.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    pub async fn is_canceled(&self, account: AccountId, log_id: &str) -> Result<bool, StoreError> {
+        let all = self.submissions(account).list().await?;
+        Ok(all.values().any(|held| held.is_canceled && held.log_id == log_id))
+    }
+
     /// Cancels the messages that have left their mailbox, and completes interrupted releases.
     ///
     /// # Errors
