@@ -196,6 +196,7 @@ fn failing_disk(turn: &mut Turn) -> io::Result<String> {
 
 fn failing_bucket(turn: &mut Turn) -> io::Result<String> {
     let bucket = turn.world.site.bucket;
+    turn.note(Circumstance::FailingBucket);
     for_a_while(turn, "all requests".to_owned(), move |is_on| {
         bucket.set(|disk| disk.is_failing = is_on)
     })
@@ -277,8 +278,13 @@ fn revert(turn: &mut Turn) -> io::Result<String> {
         site.start(node);
     }
     let reverted = world.ledger().reverted.len();
-    if reverted >= site.existing().len().min(2) && !world.plan.has_backup {
-        world.ledger().forget_names();
+    if reverted >= site.existing().len().min(2) {
+        // Only a standalone server is sure to read its backup before it serves.
+        let mut ledger = world.ledger();
+        let has_failed = ledger.circumstances.contains(&Circumstance::FailingBucket);
+        let notices = world.plan.has_backup && world.plan.nodes == 1 && !has_failed;
+        let since = if notices { ledger.history.last_audit() } else { Duration::ZERO };
+        ledger.forget_names(since);
     }
     Ok(names(&nodes))
 }

@@ -60,10 +60,6 @@ pub fn heal(turn: &mut Turn) -> io::Result<()> {
         }
         operator.round += 1;
         if operator.round >= ROUNDS_MAX * (1 + usize::from(has_acted)) {
-            let has_reverted = !world.ledger().reverted.is_empty();
-            if has_reverted && complaints.iter().any(|(_, text)| text.contains("UnknownIssuer")) {
-                operator.turn.note(Circumstance::RevertedCa);
-            }
             let lines = complaints.iter().map(|(node, text)| format!("{}: {text}", node.name()));
             return Err(io::Error::other(Vec::from_iter(lines).join("\n")));
         }
@@ -182,7 +178,12 @@ impl Operator<'_> {
             let problems = problems.map(|it| format!("{} was {it}", node.name()));
             complaints.iter().any(|(_, text)| problems.iter().any(|it| text.contains(it)))
         };
+        let has_old_ca = complaints.iter().any(|(_, text)| text.contains("before a CA rotation"));
+        let mut reverted = world.site.running();
+        reverted.retain(|node| has_old_ca && world.ledger().reverted.contains(&node.index));
+        let oldest = reverted.into_iter().min_by_key(|node| world.site.snapshot_time(*node));
         let refused = world.site.existing().into_iter().find(is_refused);
+        let refused = refused.or(oldest.filter(|_| self.is_healing && self.round > 3));
         if let Some(node) = refused {
             world.tell(&format!("operator wipes {}", node.name()));
             world.destroy(node);

@@ -182,6 +182,11 @@ impl History {
         (self.fork, self.choices, self.is_calm) = (None, 0, true);
     }
 
+    /// Time of the last audit, up to which a backup has all changes.
+    pub fn last_audit(&self) -> Duration {
+        self.audits.last().copied().unwrap_or_default()
+    }
+
     /// True if the node has lost data since the last audit.
     pub fn has_lost_data(&self, node: usize) -> bool {
         self.losses.iter().any(|loss| loss.node == node && Some(&loss.at) > self.audits.last())

@@ -119,7 +119,7 @@ pub struct Ledger {
     pub accounts: Vec<Account>,
     pub messages: Vec<Message>,
     /// UIDs, UIDLs and JMAP IDs that clients have seen.
-    names: BTreeMap<(AccountId, String), MessageId>,
+    names: BTreeMap<(AccountId, String), (MessageId, Duration)>,
     /// Each new highest UID with the time at which it was seen, by folder and UIDVALIDITY.
     highest_uids: BTreeMap<(AccountId, String), Vec<(u32, Duration)>>,
     /// True once [`Exception::KeptMailErased`] applies.
@@ -252,9 +252,14 @@ impl Ledger {
 
     /// Notes that the site has healed, and that all its mail has been checked.
     pub fn end_audit(&mut self) {
-        use Circumstance::{FailingDisk, Recovery, RepeatedRecovery, RepeatedRevert, Revert};
+        use Circumstance::{
+            FailingBucket, FailingDisk, Recovery, RepeatedRecovery, RepeatedRevert, Revert,
+        };
         let has_ended = |it: &Circumstance| {
-            matches!(it, FailingDisk | Recovery | RepeatedRecovery | Revert | RepeatedRevert)
+            matches!(
+                it,
+                FailingBucket | FailingDisk | Recovery | RepeatedRecovery | Revert | RepeatedRevert
+            )
         };
         self.past_circumstances.extend(self.circumstances.extract_if(.., has_ended));
         if std::mem::take(&mut self.may_misdate_queue) {

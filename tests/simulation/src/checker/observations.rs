@@ -117,14 +117,13 @@ impl Ledger {
     pub fn check_name(&mut self, account: AccountId, name: String, id: MessageId) {
         let address = self.accounts[account].address.clone();
         self.check_owner(account, &name, id);
-        match self.names.insert((account, name.clone()), id) {
-            Some(other) if other != id => {
-                self.violate(
-                    Rule::NamesAreUnique,
-                    format!("{name} of {address} was {other}, and is {id}"),
-                );
-            }
-            _ => {}
+        let known = self.names.entry((account, name.clone())).or_insert((id, now()));
+        let other = std::mem::replace(&mut known.0, id);
+        if other != id {
+            self.violate(
+                Rule::NamesAreUnique,
+                format!("{name} of {address} was {other}, and is {id}"),
+            );
         }
     }
 
@@ -167,10 +166,10 @@ impl Ledger {
         }
     }
 
-    /// Permits all UIDs, UIDLs and JMAP IDs to be given out again.
-    pub fn forget_names(&mut self) {
-        self.names.clear();
-        self.highest_uids.clear();
+    /// Permits the UIDs, UIDLs and JMAP IDs that were first seen after `since` to be given out again.
+    pub fn forget_names(&mut self, since: Duration) {
+        self.names.retain(|_, (_, seen)| *seen <= since);
+        self.highest_uids.values_mut().for_each(|all| all.retain(|(_, seen)| *seen <= since));
         self.exceptions.insert(Exception::NamesForgotten);
     }
 
@@ -178,7 +177,7 @@ impl Ledger {
     pub fn begin_takeover(&mut self, node: usize, has_backup: bool) {
         self.chosen.insert(node);
         if self.reverted.contains(&node) && !has_backup {
-            self.forget_names();
+            self.forget_names(Duration::ZERO);
         } else if self.stale_standby.is_some_and(|standby| standby != node) {
             self.exceptions.insert(Exception::UidsUnordered);
             self.may_hide_mail = true;

@@ -74,7 +74,8 @@ pub enum Exception {
     ChangeUndoneByFork,
     /// A fork may leave an account without its password, or disabled.
     LoginLost,
-    /// Without a backup, a reverted quorum cannot know which UIDs, UIDLs and JMAP IDs it has given out.
+    /// A reverted quorum cannot know which UIDs, UIDLs and JMAP IDs it has given out, unless it has read them
+    /// in its backup.
     NamesForgotten,
     /// If both nodes of a pair take over, new mail may get lower UIDs than clients have seen: once the first
     /// runs again, or at once if it was a standby that had not heard from its primary since its start.
@@ -108,12 +109,11 @@ pub enum Circumstance {
     Revert,
     /// Two nodes have been reverted, or one twice, without healing in between.
     RepeatedRevert,
-    /// After a revert, the nodes do not trust each other's CA.
-    RevertedCa,
     LostMachine,
     Damage,
     FullDisk,
     FailingDisk,
+    FailingBucket,
     ClockJump,
     AccountMove,
     LegalHold,
