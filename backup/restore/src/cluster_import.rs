@@ -22,7 +22,7 @@ use std::{
 
 use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, ImportedEntry};
 use mailrook_kv::{
-    ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
+    ApplyError, KeySpace, KvError, KvWriteBatch, ScanDirection, StateMachine, StateView,
 };
 use mailrook_mailbox::{cold::RestoredShardStateMachine, mark_part_lost, visit_chunk_keys};
 use mailrook_store_api::{
@@ -32,9 +32,9 @@ use mailrook_store_api::{
         forget_machines, meta_query,
     },
     shard::{
-        AccountMoveStage, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, HoldOwner, HoldReason,
-        JobHold, QueueCommand, ShardCommand, ShardQueryCall, SharedTableId,
-        limits::JOBS_LISTED_MAX, queue_query, shard_query,
+        AccountMoveStage, DeliveryJobAction, DeliveryJobInfo, HoldOwner, HoldReason, JobHold,
+        QueueCommand, ShardCommand, ShardQueryCall, SharedTableId, limits::JOBS_LISTED_MAX,
+        shard_query,
     },
 };
 use mailrook_types::{BatchSize, Feature, ShardId, Timestamp};
@@ -47,7 +47,7 @@ use super::{
     log_replay::{LogGap, visit_additions, visit_until_gap},
     losses::Losses,
     lost_bodies::{LostChunks, PLACEHOLDER, may_carry_lost_body},
-    offline_commands::{OfflineOperations, damaged, read_queue, read_shard},
+    offline_commands::{OfflineOperations, damaged, list_jobs, read_shard},
     shard_rebuild::rebuild_shard,
     source::{GroupSource, newest_readable},
     stale_shares::revoke_shares,
@@ -638,17 +638,10 @@ fn seal_shard(
         for _ in 0..skips {
             RestoredShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
         }
-        let mut after = None;
-        loop {
-            let (jobs, next) = list_jobs(view, time_ms, after)?;
-            for hold in hold_commands(&jobs, Timestamp(time_ms), has_reasons) {
-                RestoredShardStateMachine.apply(view, time_ms, &hold)?;
-            }
-            if next.is_none() {
-                return Ok::<(), ApplyError>(());
-            }
-            after = next;
+        for hold in hold_commands(&list_jobs(view, time_ms)?, Timestamp(time_ms), has_reasons) {
+            RestoredShardStateMachine.apply(view, time_ms, &hold)?;
         }
+        Ok::<(), ApplyError>(())
     });
     sealed.map_err(failed)
 }
@@ -672,18 +665,6 @@ pub fn hold_commands(
     jobs.chunks(JOBS_LISTED_MAX as usize).map(command).collect()
 }
 
-/// Returns one page of a shard's queue, and the cursor for the next page.
-/// Callers follow the cursor themselves, because some change the state or take a new view between
-/// pages.
-pub(super) fn list_jobs(
-    view: &dyn ReadView,
-    time_ms: i64,
-    after: Option<DeliveryJobId>,
-) -> Result<(Vec<DeliveryJobInfo>, Option<DeliveryJobId>), KvError> {
-    let limit = BatchSize::new(JOBS_LISTED_MAX as usize).get_u32();
-    read_queue(view, time_ms, queue_query::list(after, None, limit))
-}
-
 /// True if the restored cluster's feature level lets a hold record its reason.
 pub(super) fn records_hold_reasons(import: &DataDirImport) -> Result<bool, RestoreError> {
     let Some(meta) = import.group(ShardId::META) else {
@@ -705,22 +686,11 @@ pub fn held_jobs(
     };
     let (mut held, mut count) = (Vec::new(), 0);
     for group in import.groups().filter(|group| group.shard() != ShardId::META) {
-        let mut after = None;
-        loop {
-            let page = group.read(|view| list_jobs(view, 0, after));
-            let (jobs, next) = page.flatten().map_err(failed)?;
-            for job in jobs.into_iter().filter(is_restored) {
-                count += 1;
-                if held.len() < limit {
-                    let shard = group.shard();
-                    held.push(HeldJob { shard, job });
-                }
-            }
-            if next.is_none() {
-                break;
-            }
-            after = next;
-        }
+        let mut jobs = group.read(|view| list_jobs(view, 0)).flatten().map_err(failed)?;
+        jobs.retain(is_restored);
+        count += jobs.len();
+        let shown = jobs.into_iter().take(limit - held.len());
+        held.extend(shown.map(|job| HeldJob { shard: group.shard(), job }));
     }
     Ok((held, count))
 }

@@ -29,10 +29,9 @@ use mailrook_types::{BlobHash, MessageId, ShardId, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
-    cluster_import::list_jobs,
     error::{RestoreError, failed},
     losses::Losses,
-    offline_commands::{OfflineOperations, apply, commit, read_queue, run},
+    offline_commands::{OfflineOperations, apply, commit, list_jobs, read_queue, run},
     source::GroupSource,
 };
 
@@ -240,39 +239,33 @@ impl LostChunks {
         time_ms: i64,
         losses: &mut Losses,
     ) -> Result<Vec<QueueCommand>, RestoreError> {
-        let (mut removals, mut after) = (Vec::new(), None);
-        loop {
-            let (jobs, next) = list_jobs(view, time_ms, after).map_err(failed)?;
-            for job in jobs {
-                let call = queue_query::message(job.id.message);
-                let Some(message) = read_queue(view, time_ms, call).map_err(failed)? else {
-                    continue;
-                };
-                // A bounce must not put a damaged original back into the queue.
-                let is_original_lost = match kept_original_body(view, job.id.message) {
-                    Ok(Some(hash)) => self.is_lost(view, &hash)?,
-                    Ok(None) => false,
-                    Err(error) => return Err(failed(error)),
-                };
-                if is_original_lost || self.is_lost(view, &message.hash)? {
-                    let loss = format!(
-                        "message from {} to {}, received {}",
-                        job.reverse_path,
-                        job.destination,
-                        job.received.rfc3339()
-                    );
-                    losses.add("queue", loss);
-                    removals.push(QueueCommand::Change {
-                        jobs: vec![job.id],
-                        change: DeliveryJobAction::Delete,
-                    });
-                }
+        let mut removals = Vec::new();
+        for job in list_jobs(view, time_ms).map_err(failed)? {
+            let call = queue_query::message(job.id.message);
+            let Some(message) = read_queue(view, time_ms, call).map_err(failed)? else {
+                continue;
+            };
+            // A bounce must not put a damaged original back into the queue.
+            let is_original_lost = match kept_original_body(view, job.id.message) {
+                Ok(Some(hash)) => self.is_lost(view, &hash)?,
+                Ok(None) => false,
+                Err(error) => return Err(failed(error)),
+            };
+            if is_original_lost || self.is_lost(view, &message.hash)? {
+                let loss = format!(
+                    "message from {} to {}, received {}",
+                    job.reverse_path,
+                    job.destination,
+                    job.received.rfc3339()
+                );
+                losses.add("queue", loss);
+                removals.push(QueueCommand::Change {
+                    jobs: vec![job.id],
+                    change: DeliveryJobAction::Delete,
+                });
             }
-            if next.is_none() {
-                return Ok(removals);
-            }
-            after = next;
         }
+        Ok(removals)
     }
 }
 

@@ -5,10 +5,11 @@ use mailrook_kv::{
 };
 use mailrook_mailbox::{cold::RestoredShardStateMachine, execute_query};
 use mailrook_store_api::shard::{
-    AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal, QueueQueryCall,
-    ShardCommand, ShardCommandCall, ShardQueryCall, ShardReply, shard_command, shard_query,
+    AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal, DeliveryJobInfo,
+    QueueQueryCall, ShardCommand, ShardCommandCall, ShardQueryCall, ShardReply,
+    limits::JOBS_LISTED_MAX, queue_query, shard_command, shard_query,
 };
-use mailrook_types::{AccountId, OperationId, StoreClientId, UnexpectedReply};
+use mailrook_types::{AccountId, BatchSize, OperationId, StoreClientId, UnexpectedReply};
 
 use super::error::RestoreError;
 
@@ -107,6 +108,23 @@ pub(super) fn read_queue<T>(
 ) -> Result<T, KvError> {
     let answer = read_shard(view, time_ms, shard_query::queue(call.request))?;
     call.decoder.decode(answer).map_err(damaged)
+}
+
+/// Lists a shard's queue, ascending by ID.
+pub(super) fn list_jobs(
+    view: &dyn ReadView,
+    time_ms: i64,
+) -> Result<Vec<DeliveryJobInfo>, KvError> {
+    let limit = BatchSize::new(JOBS_LISTED_MAX as usize).get_u32();
+    let (mut jobs, mut after) = (Vec::new(), None);
+    loop {
+        let (page, next) = read_queue(view, time_ms, queue_query::list(after, None, limit))?;
+        jobs.extend(page);
+        after = next;
+        if after.is_none() {
+            return Ok(jobs);
+        }
+    }
 }
 
 /// Converts a mismatched answer for the callers of a state machine, which expect its errors.

@@ -18,10 +18,9 @@ use mailrook_store_api::shard::{
 use mailrook_types::{AccountId, ShardId, UploadId};
 
 use super::{
-    cluster_import::list_jobs,
     error::RestoreError,
     log_replay::{LogGap, decode, visit_until_gap},
-    offline_commands::{commit, execute, read_queue, read_shard},
+    offline_commands::{commit, execute, list_jobs, read_queue, read_shard},
     shard_view::{BackupView, LoadedRecords},
     source::GroupSource,
 };
@@ -72,16 +71,7 @@ impl<'a> PastQueue<'a> {
 
     /// All jobs, ascending by ID.
     pub fn jobs(&self) -> Result<Vec<DeliveryJobInfo>, RestoreError> {
-        let (mut jobs, mut after) = (Vec::new(), None);
-        loop {
-            let (page, next) =
-                list_jobs(self.view, 0, after).map_err(|error| self.base.explain(error))?;
-            jobs.extend(page);
-            after = next;
-            if after.is_none() {
-                return Ok(jobs);
-            }
-        }
+        list_jobs(self.view, 0).map_err(|error| self.base.explain(error))
     }
 
     /// Reads a message with its body.

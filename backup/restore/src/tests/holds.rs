@@ -13,8 +13,7 @@ use mailrook_types::Feature;
 
 use super::*;
 use crate::{
-    cluster_import::{list_jobs, records_hold_reasons},
-    command::held_text,
+    cluster_import::records_hold_reasons, command::held_text, offline_commands::list_jobs,
 };
 
 /// Restores a queue with one waiting job and one that a domain's rule holds. Returns the reasons of
@@ -51,7 +50,7 @@ fn restore_queue(level: u32) -> (Vec<Option<HoldReason>>, String) {
     let import = DataDirImport::open(&folder, &cluster.shards(), "").unwrap();
     import_cluster(&import, &cluster, &|_| {}, &|| Ok(()), &NEW_CLUSTER).unwrap();
     let shard = import.group(ONE).unwrap();
-    let (jobs, _) = shard.read(|view| list_jobs(view, 0, None)).unwrap().unwrap();
+    let jobs = shard.read(|view| list_jobs(view, 0)).unwrap().unwrap();
     let reasons = jobs.into_iter().map(|job| job.hold.map(|of| of.reason));
     let (held, count) = held_jobs(&import, 10).unwrap();
     let text = held_text(&held, count, records_hold_reasons(&import).unwrap());
