@@ -548,42 +548,23 @@ impl<'a> AccountState<'a> {
         mut wanted: UidSet,
     ) -> Result<Vec<PastMessage>, RestoreError> {
         let mut messages = Vec::new();
+        let (account, id, limit) = (self.account, mailbox.status.id, PAGE.get_u32());
         while !wanted.is_empty() {
-            let entries = self.index(mailbox.status.id, wanted.clone())?;
-            let end = entries.last().map_or(Uid::MAX, |last| last.uid);
+            let entries =
+                self.read_mailbox(shard_query::index(account, id, wanted.clone(), limit))?;
+            let Some(last) = entries.last() else { break };
+            let uids = entries.iter().map(|entry| entry.uid).collect();
+            let details = self.read_mailbox(shard_query::details(account, id, uids, limit))?;
+            // A page of details may end before the page of the index.
+            let end = details.last().map_or(last.uid, |detail| detail.uid);
             wanted = wanted.difference(&UidSet::from_range(Uid::MIN..=end));
-            let mut uids: UidSet = entries.iter().map(|entry| entry.uid).collect();
             let mut entries = entries.into_iter();
-            while !uids.is_empty() {
-                let details = self.details(mailbox.status.id, uids.clone())?;
-                let Some(last) = details.last().map(|detail| detail.uid) else {
-                    break;
-                };
-                uids = uids.difference(&UidSet::from_range(Uid::MIN..=last));
-                let found = details.into_iter().filter_map(|detail| {
-                    let entry = entries.find(|entry| entry.uid == detail.uid)?;
-                    Some(PastMessage { entry, detail })
-                });
-                messages.extend(found);
-            }
+            messages.extend(details.into_iter().filter_map(|detail| {
+                let entry = entries.find(|entry| entry.uid == detail.uid)?;
+                Some(PastMessage { entry, detail })
+            }));
         }
         Ok(messages)
-    }
-
-    fn index(
-        &self,
-        mailbox: MailboxId,
-        uids: UidSet,
-    ) -> Result<Vec<MessageIndexEntry>, RestoreError> {
-        self.read_mailbox(shard_query::index(self.account, mailbox, uids, PAGE.get_u32()))
-    }
-
-    fn details(
-        &self,
-        mailbox: MailboxId,
-        uids: UidSet,
-    ) -> Result<Vec<MessageDetail>, RestoreError> {
-        self.read_mailbox(shard_query::details(self.account, mailbox, uids, PAGE.get_u32()))
     }
 
     /// Prefetches the bodies of the first `messages`, a few megabytes at a time, and returns how
