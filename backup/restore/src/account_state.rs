@@ -223,10 +223,6 @@ pub struct PastMailbox {
     pub messages: Vec<PastMessage>,
 }
 
-/// Callback for a message and its stored form, which is `None` if the body is lost.
-pub(super) type StoredMessageVisitor<'a> =
-    &'a mut dyn FnMut(&PastMessage, Option<NewMessage>) -> Result<ControlFlow<()>, RestoreError>;
-
 /// A message as of the restore's point in time.
 #[derive(Clone)]
 pub struct PastMessage {
@@ -606,22 +602,27 @@ impl<'a> AccountState<'a> {
     }
 
     /// Visits a mailbox's messages in the form that a restore command sends, with bodies as stored
-    /// in the backup.
-    pub(super) fn visit_stored(
+    /// in the backup. Returns a report line for each message whose body is lost.
+    pub(super) fn visit_stored<'m>(
         &self,
-        mailbox: MailboxId,
-        mut messages: &[&PastMessage],
-        visit: StoredMessageVisitor<'_>,
-    ) -> Result<(), RestoreError> {
+        mailbox: &MailboxInfo,
+        mut messages: &[&'m PastMessage],
+        mut visit: impl FnMut(&'m PastMessage, NewMessage) -> Result<(), RestoreError>,
+    ) -> Result<Vec<String>, RestoreError> {
+        let mut lost = Vec::new();
         let mut window = FIRST_READ_AHEAD_BYTES;
         while !messages.is_empty() {
             let (now, later) = messages.split_at(self.read_ahead_up_to(messages, window)?);
             window = (4 * window).min(READ_AHEAD_BYTES);
             for some in now.chunks(BATCH.get()) {
-                let mut signatures = self.signatures(mailbox, some)?;
+                let mut signatures = self.signatures(mailbox.status.id, some)?;
                 for message in some {
                     let PastMessage { entry, detail } = message;
-                    let stored = self.body_chunks(message)?.map(|chunks| NewMessage {
+                    let Some(chunks) = self.body_chunks(message)? else {
+                        lost.push(message.loss_text(mailbox));
+                        continue;
+                    };
+                    let stored = NewMessage {
                         body: NewMessageBody {
                             hash: detail.hash,
                             size: detail.body_size,
@@ -634,15 +635,13 @@ impl<'a> AccountState<'a> {
                         prefix: detail.prefix.clone(),
                         internal_date: entry.internal_date,
                         flags: entry.flags.clone(),
-                    });
-                    if visit(message, stored)?.is_break() {
-                        return Ok(());
-                    }
+                    };
+                    visit(message, stored)?;
                 }
             }
             messages = later;
         }
-        Ok(())
+        Ok(lost)
     }
 
     fn signatures(

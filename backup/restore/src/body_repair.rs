@@ -2,8 +2,6 @@
 //!
 //! The server must read the selected mail to find them, so this runs only while it may have damage.
 
-use std::ops::ControlFlow;
-
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{RestoreStep, counted, restore_calls};
 use mailrook_migrate_mailbox::{Destination, UidChoice};
@@ -66,9 +64,9 @@ impl MailWriter<'_, '_> {
     /// Returns true if the message is readable afterwards or, in a dry run, is in the backup.
     fn repair(&self, mailbox: &PastMailbox, message: &PastMessage) -> Result<bool, RestoreError> {
         let mut intact = None;
-        self.state.visit_stored(mailbox.info.status.id, &[message], &mut |_, stored| {
-            intact = stored;
-            Ok(ControlFlow::Continue(()))
+        self.state.visit_stored(&mailbox.info, &[message], |_, stored| {
+            intact = Some(stored);
+            Ok(())
         })?;
         let Some(stored) = intact.take_if(|_| !self.restore.dry_run) else {
             return Ok(intact.is_some());

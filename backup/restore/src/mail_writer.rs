@@ -2,7 +2,7 @@
 //!
 //! Each message has an origin, so a folder takes it once, even if a request or a run is repeated.
 
-use std::{mem, ops::ControlFlow, sync::mpsc, thread};
+use std::{mem, sync::mpsc, thread};
 
 use mailrook_migrate_mailbox::{
     AddOutcome, BATCH_BYTES, BATCH_MESSAGES, Destination, ForeignNumbers, MailError, MessageOrigin,
@@ -20,7 +20,7 @@ use super::{
     account::AccountRestore,
     account_report::AccountReport,
     account_state::{AccountState, PastMailbox, PastMessage},
-    error::RestoreError,
+    error::{RestoreError, failed},
     live_account::{LiveAccount, UNFINISHED},
     live_directory::origin,
     mail_plan::{FolderPlan, Placement},
@@ -246,34 +246,24 @@ impl MailWriter<'_, '_> {
         past: &'m PastMailbox,
         batches: mpsc::SyncSender<Batch<'m>>,
     ) -> Result<Vec<String>, RestoreError> {
-        let (PastMailbox { info, messages, .. }, mut lost) = (past, Vec::new());
-        let (mut batch, mut bytes, mut sources) = (Batch::new(), 0, messages.iter());
-        self.state.visit_stored(
-            info.status.id,
-            &Vec::from_iter(messages),
-            &mut |message, stored| {
-                let (Some(source), Some(mut stored)) = (sources.next(), stored) else {
-                    lost.push(message.loss_text(info));
-                    return Ok(ControlFlow::Continue(()));
-                };
-                if batch.len() >= BATCH.get() || bytes + stored.inline_len() > BATCH_BYTES {
-                    // Empty batches fill the further slots that a large message takes.
-                    let padding = (mem::take(&mut bytes) / BATCH_BYTES).clamp(1, BATCHES_AHEAD);
-                    if (0..padding).any(|_| batches.send(mem::take(&mut batch)).is_err()) {
-                        return Ok(ControlFlow::Break(()));
-                    }
-                    let (done, all) = (messages.len() - sources.len(), messages.len());
-                    self.restore
-                        .observer
-                        .progress(&format!("{}: {done} of {all} messages", info.name));
+        let (info, messages) = (&past.info, Vec::from_iter(&past.messages));
+        let (mut batch, mut bytes, mut done) = (Batch::new(), 0, 0);
+        let lost = self.state.visit_stored(info, &messages, |message, mut stored| {
+            done += 1;
+            if batch.len() >= BATCH.get() || bytes + stored.inline_len() > BATCH_BYTES {
+                // Empty batches fill the further slots that a large message takes.
+                for _ in 0..(mem::take(&mut bytes) / BATCH_BYTES).clamp(1, BATCHES_AHEAD) {
+                    batches.send(mem::take(&mut batch)).map_err(failed)?;
                 }
-                // The next EXPUNGE would remove the message again.
-                stored.flags.system = stored.flags.system - SystemFlags::DELETED;
-                bytes += stored.inline_len();
-                batch.push((source, stored));
-                Ok(ControlFlow::Continue(()))
-            },
-        )?;
+                let text = format!("{}: {done} of {} messages", info.name, messages.len());
+                self.restore.observer.progress(&text);
+            }
+            // The next EXPUNGE would remove the message again.
+            stored.flags.system = stored.flags.system - SystemFlags::DELETED;
+            bytes += stored.inline_len();
+            batch.push((message, stored));
+            Ok(())
+        })?;
         // If the channel is closed, the sender reports the error.
         drop(batches.send(batch));
         Ok(lost)

@@ -157,11 +157,11 @@ impl<'a> MboxExport<'a> {
             RestoreError::Refused(format!("cannot write {}: {error}", path.display()))
         };
         let (mut file, mut count) = (BufWriter::new(create_partial(&path).map_err(failed)?), 0);
-        state.visit_stored(info.status.id, &messages, &mut |message, stored| {
-            let body = stored.and_then(|stored| match stored.body.source {
+        let lost = state.visit_stored(info, &messages, |message, stored| {
+            let body = match stored.body.source {
                 BodySource::Inline(chunks) => copy_body_range(chunks, 0, 0, stored.body.size).ok(),
                 BodySource::Uploaded { .. } => None,
-            });
+            };
             match body {
                 Some(body) => {
                     let raw = [&message.detail.prefix[..], &body[..]].concat();
@@ -170,8 +170,9 @@ impl<'a> MboxExport<'a> {
                 }
                 None => self.losses.add(account, message.loss_text(info)),
             }
-            Ok(ControlFlow::Continue(()))
+            Ok(())
         })?;
+        self.losses.add_all(account, &lost);
         publish(file, &path).map_err(failed)?;
         self.files.push((path, count));
         Ok(())

@@ -4,8 +4,6 @@
 //! is not a valid state. Instead, each account is salvaged separately, and its mail is written to
 //! an empty shard through commands.
 
-use std::ops::ControlFlow;
-
 use mailrook_cluster::GroupImport;
 use mailrook_limits::quota::finite;
 use mailrook_store_api::{
@@ -22,7 +20,7 @@ use mailrook_store_api::{
 use mailrook_types::{MailboxId, Uid, UidSet};
 
 use super::{
-    account_state::{AccountState, PastMailbox, PastMessage},
+    account_state::{AccountState, PastMailbox},
     cluster_import::{Progress, write_error},
     contacts::past_cards,
     error::{RestoreError, failed},
@@ -205,22 +203,17 @@ impl AccountWriter<'_> {
         PastMailbox { info, messages, .. }: &PastMailbox,
         to: &MailboxRef,
     ) -> Result<(), RestoreError> {
-        let messages: Vec<&PastMessage> = messages.iter().collect();
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        state.visit_stored(info.status.id, &messages, &mut |message, stored| {
-            match stored {
-                Some(stored) => {
-                    bytes += u64::from(message.entry.size);
-                    batch.push((message.entry.uid, stored));
-                }
-                None => self.losses.add(&self.record.address, message.loss_text(info)),
-            }
+        let lost = state.visit_stored(info, &Vec::from_iter(messages), |message, stored| {
+            bytes += u64::from(message.entry.size);
+            batch.push((message.entry.uid, stored));
             if batch.len() >= COMMAND_MESSAGES || bytes >= COMMAND_BYTES {
                 self.append(info, to, std::mem::take(&mut batch))?;
                 bytes = 0;
             }
-            Ok(ControlFlow::Continue(()))
+            Ok(())
         })?;
+        self.losses.add_all(&self.record.address, &lost);
         self.append(info, to, batch)
     }
 

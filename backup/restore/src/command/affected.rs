@@ -3,7 +3,7 @@
 //! Addresses are encrypted, and files do not record whose mail they hold, so each account is read
 //! the same way as in a restore.
 
-use std::{collections::BTreeMap, ops::ControlFlow};
+use std::collections::BTreeMap;
 
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::AccountRecord;
@@ -11,7 +11,7 @@ use mailrook_types::Timestamp;
 
 use super::{SourceArguments, progress::Progress};
 use crate::{
-    account_state::{AccountState, DirectoryState, PastMessage},
+    account_state::{AccountState, DirectoryState},
     error::RestoreError,
     losses::Losses,
     repository::RepositorySource,
@@ -57,13 +57,9 @@ fn read_account(
     AccountState::salvage(source, (record.shard, record.id), None, |state| {
         losses.add_all(&record.address, &state.replay.problems);
         for mailbox in state.contents()?.into_iter().chain(state.kept()?) {
-            let messages: Vec<&PastMessage> = mailbox.messages.iter().collect();
-            state.visit_stored(mailbox.info.status.id, &messages, &mut |message, stored| {
-                if stored.is_none() {
-                    losses.add(&record.address, message.loss_text(&mailbox.info));
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
+            let messages = Vec::from_iter(&mailbox.messages);
+            let lost = state.visit_stored(&mailbox.info, &messages, |_, _| Ok(()))?;
+            losses.add_all(&record.address, &lost);
         }
         Ok(())
     })

@@ -200,11 +200,15 @@ fn listing(state: &AccountState<'_>) -> Result<String, RestoreError> {
     let mut subjects = Vec::new();
     for mailbox in state.contents()? {
         let messages: Vec<_> = mailbox.messages.iter().collect();
-        state.visit_stored(mailbox.info.status.id, &messages, &mut |message, stored| {
-            let mark = if stored.is_some() { "" } else { "!" };
-            subjects.push(message.sender_and_subject().1 + mark);
-            Ok(ControlFlow::Continue(()))
+        let mut intact = Vec::new();
+        state.visit_stored(&mailbox.info, &messages, |message, _| {
+            intact.push(message.entry.uid);
+            Ok(())
         })?;
+        for message in messages {
+            let mark = if intact.contains(&message.entry.uid) { "" } else { "!" };
+            subjects.push(message.sender_and_subject().1 + mark);
+        }
         subjects.extend(mailbox.acl.iter().map(|of| format!("acl:{}", of.rights)));
         state.visit_uidls(mailbox.info.status.id, &mut |uidls| {
             subjects.extend(uidls.iter().map(|of| format!("{}={}", of.uid, of.uidl)));
