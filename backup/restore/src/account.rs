@@ -19,6 +19,7 @@ use super::{
     error::{RestoreError, failed},
     live_account::LiveAccount,
     live_directory::{LiveDirectory, is_same_account},
+    losses::Losses,
     mail_plan::{MailPlanner, Placement},
     mail_writer::MailWriter,
     observer::RestoreObserver,
@@ -72,6 +73,33 @@ pub struct AccountRestore<'a> {
 }
 
 impl<'a> AccountRestore<'a> {
+    /// Reads the directories of the backup and of the running cluster. Passes `run` the settings for a
+    /// dry run over all mail, and the losses of the backup's directory.
+    pub(super) fn with<T>(
+        source: &RepositorySource,
+        server: &AdminConnection,
+        observer: &dyn RestoreObserver,
+        run: impl FnOnce(AccountRestore<'_>, Losses) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
+        DirectoryState::salvage(source, |directory| {
+            let mut losses = Losses::default();
+            directory.report(&mut losses)?;
+            let restore = AccountRestore {
+                source: Some(source),
+                directory,
+                live: &LiveDirectory::load(server)?,
+                selection: &Selection::default(),
+                into_folder: None,
+                dry_run: true,
+                server,
+                recreated: &Recreated::new(server),
+                observer,
+                monitor: None,
+            };
+            run(restore, losses)
+        })
+    }
+
     /// Returns the backup, for the steps that cannot do without one.
     pub fn backup(&self) -> Result<&'a RepositorySource, RestoreError> {
         self.source.ok_or_else(|| failed("this step needs a backup"))

@@ -16,12 +16,9 @@ use mailrook_types::Timestamp;
 use super::{
     account::AccountRestore,
     account_report::MailboxResult,
-    account_state::DirectoryState,
     admin_connection::AdminConnection,
     error::{RestoreError, failed},
-    live_directory::{LiveDirectory, is_same_account},
-    losses::Losses,
-    recreated::Recreated,
+    live_directory::is_same_account,
     repository::RepositorySource,
     selection::Selection,
 };
@@ -62,24 +59,17 @@ impl FolderRestorer {
         monitor: &RestoreMonitor,
     ) -> Result<FolderRestoreReport, RestoreError> {
         let source = self.open(task)?;
-        DirectoryState::salvage(&source, |directory| {
-            let mut losses = Losses::default();
-            directory.report(&mut losses)?;
-            let server = &AdminConnection::new(AdminClient::new(&self.config.admin.socket));
+        let server = &AdminConnection::new(AdminClient::new(&self.config.admin.socket));
+        AccountRestore::with(&source, server, monitor, |defaults, losses| {
             let restore = AccountRestore {
-                source: Some(&source),
-                directory,
-                live: &LiveDirectory::load(server)?,
                 selection: &Selection {
                     folder: task.folder.as_ref().map(ToString::to_string),
                     ..Selection::default()
                 },
                 into_folder: task.into_folder.as_ref(),
                 dry_run: task.dry_run,
-                server,
-                recreated: &Recreated::new(server),
-                observer: monitor,
                 monitor: Some(monitor),
+                ..defaults
             };
             let record = find_record(&restore, task)?;
             let report = restore.run(&record, Some(&task.account.user))?;

@@ -9,10 +9,7 @@ use super::{
     SourceArguments, archive_wait::wait_for_archive, selection::SelectionArguments,
     terminal::Terminal,
 };
-use crate::{
-    account::AccountRestore, account_state::DirectoryState, admin_connection::AdminConnection,
-    lease::RestoreLease, live_directory::LiveDirectory, losses::Losses, recreated::Recreated,
-};
+use crate::{account::AccountRestore, admin_connection::AdminConnection, lease::RestoreLease};
 
 /// Arguments of `mailrook restore account`.
 #[derive(Debug, Args)]
@@ -42,20 +39,13 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
     let server = &AdminConnection::new(context.client()?.clone());
     let lease = RestoreLease::for_command(server, context, arguments.dry_run)?;
     let terminal = Terminal::new(&source, context);
-    let result = DirectoryState::salvage(&source, |directory| {
-        let mut losses = Losses::default();
-        directory.report(&mut losses)?;
+    let result = AccountRestore::with(&source, server, &terminal, |defaults, mut losses| {
         let restore = AccountRestore {
-            source: Some(&source),
-            directory,
-            live: &LiveDirectory::load(server)?,
             selection: &selection,
             into_folder: arguments.into_folder.as_ref(),
             dry_run: arguments.dry_run,
-            server,
-            recreated: &Recreated::new(server),
-            observer: &terminal,
             monitor: lease.as_ref().map(RestoreLease::monitor),
+            ..defaults
         };
         let (record, report) =
             restore.restore_address(&arguments.address, arguments.into.as_ref())?;

@@ -10,14 +10,9 @@ use serde_json::json;
 use super::{SourceArguments, terminal::Terminal};
 use crate::{
     account::AccountRestore,
-    account_state::DirectoryState,
     admin_connection::AdminConnection,
     domain::{restore_domain, warn_of_removed_accounts},
     lease::RestoreLease,
-    live_directory::LiveDirectory,
-    losses::Losses,
-    recreated::Recreated,
-    selection::Selection,
 };
 
 /// Arguments of `mailrook restore domain`.
@@ -43,21 +38,9 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
     let server = &AdminConnection::new(context.client()?.clone());
     let lease = RestoreLease::for_command(server, context, arguments.dry_run)?;
     let terminal = Terminal::new(&source, context);
-    let result = DirectoryState::salvage(&source, |directory| {
-        let mut losses = Losses::default();
-        directory.report(&mut losses)?;
-        let restore = AccountRestore {
-            source: Some(&source),
-            directory,
-            live: &LiveDirectory::load(server)?,
-            selection: &Selection::default(),
-            into_folder: None,
-            dry_run: arguments.dry_run,
-            server,
-            recreated: &Recreated::new(server),
-            observer: &terminal,
-            monitor: lease.as_ref().map(RestoreLease::monitor),
-        };
+    let result = AccountRestore::with(&source, server, &terminal, |defaults, mut losses| {
+        let monitor = lease.as_ref().map(RestoreLease::monitor);
+        let restore = AccountRestore { dry_run: arguments.dry_run, monitor, ..defaults };
         let result = restore_domain(&restore, domain, arguments.by_address, &mut losses);
         terminal.progress.clear();
         let searched = match arguments.source.at {
