@@ -13,7 +13,6 @@ use super::{
     account_report::AccountReport,
     account_state::{DirectoryState, PastMailbox},
     admin_connection::AdminConnection,
-    contacts::restore_contacts,
     counterparts::Counterparts,
     current_names::CurrentNames,
     error::{RestoreError, failed},
@@ -30,7 +29,6 @@ use super::{
     routes::{Route, RouteOutcome, RouteSource, by_account, removed_aliases},
     selection::Selection,
     shares::PastShares,
-    sieve::SieveTransfer,
 };
 
 /// Policies that an account gets before it can log in or forward mail, and before its scripts. They
@@ -232,7 +230,7 @@ impl<'a> AccountRestore<'a> {
         destination: Option<&Address>,
     ) -> Result<AccountReport, RestoreError> {
         self.observer.progress(&format!("{}: reading the backup", record.address));
-        let is_staged = destination.is_none() && !self.dry_run;
+        let is_staged = destination.is_none();
         let is_recreated = self.recreates(record, destination)?;
         let is_in_place = self.into_folder.is_none() && self.is_own(record, destination)?;
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
@@ -253,8 +251,8 @@ impl<'a> AccountRestore<'a> {
             }
             let address = destination.unwrap_or(&record.address);
             let shares = &PastShares::load(self, record, address)?;
-let removed = self.removed_bodies((record, state), destination)?;
-            let mut target = match is_staged {
+            let removed = self.removed_bodies((record, state), destination)?;
+            let mut target = match is_staged && !self.dry_run {
                 true => LiveAccount::stage(self.directory, self.live, record, self.server)?,
                 false => LiveAccount::new(address.clone(), self.server),
             };
@@ -267,68 +265,84 @@ let removed = self.removed_bodies((record, state), destination)?;
             }
             live.removed = removed;
             // Ids from the backup are meaningless in another account.
-            if since.is_some() && self.live.account(address).is_some_and(|of| is_same_account(of, record)) {
+            if since.is_some()
+                && self.live.account(address).is_some_and(|of| is_same_account(of, record))
+            {
                 let lookalikes = state.replay.deletions.lookalikes(&state.contents()?);
                 for folder in &mut live.folders {
                     folder.messages.retain(|of| !lookalikes.contains(&(of.id, of.body)));
                 }
             }
-let mut report = AccountReport {
+            let mut report = AccountReport {
                 creates: is_recreated,
                 deletions: (state.replay.deletions.first).zip(state.replay.deletions.last),
                 losses: state.replay.problems.clone(),
                 ..AccountReport::new(address.clone(), self.dry_run)
             };
             if *address != record.address {
-                report
-                    .notes
-                    .push(format!("The account in the backup is {}.", record.address));
+                report.notes.push(format!("The account in the backup is {}.", record.address));
             }
-            if is_staged {
-                let note = "The restored account has a new ID.";
-                report.notes.push(note.to_owned());
-                }
             let placement = Placement { is_staged, is_recreated, is_in_place };
-            let mut writer = MailWriter { restore: self, record, state, shares, target: &mut target, placement, report: &mut report };
-            let mut result = self.restore_folders(&mut writer, had, &live);
-            if is_staged {
-                result = result.and_then(|()| self.recreated.begin(Object::Account(record)));
-                let staged = &writer.target.address;
-                result = result.and_then(|()| self.restrict(record, staged, writer.report));
-            }
-            if keeps_mail {
-                result = result.and_then(|()| {
-                    let mut kept = state.mail_to_keep(false, &live.removed, &[])?;
-                    kept.retain(|_| self.selection.is_everything());
-                    writer.restore_kept(kept, &live)
-                });
-            }
-let sieve = SieveTransfer {
+            let target = &mut target;
+            let mut writer = MailWriter {
                 restore: self,
                 record,
-                target: &target,
-                is_new: destination.is_none(),
-                is_recreated,
+                state,
+                shares,
+                target,
+                placement,
                 report: &mut report,
             };
-            result = result.and_then(|()| sieve.run(state));
-            let (user, is_new) = (&target.address, destination.is_none());
-            result = result.and_then(|()| restore_contacts(self, state, user, is_new, &mut report));
-            if is_staged {
-                result = result.and_then(|()| target.publish(record, self.observer));
-                if result.is_err() && target.remove().is_err() {
-                    self.observer.warn(&format!(
-                        "the partly restored account {} may remain: the next restore of {address} replaces it",
-                        target.address
-                    ));
-                }
+            let filled = self.fill(&mut writer, had, &live, keeps_mail);
+            if filled.is_err() && is_staged && !self.dry_run && target.remove().is_err() {
+                self.observer.warn(&format!(
+                    "the partly restored account {} may remain: the next restore of {address} \
+                     replaces it",
+                    target.address
+                ));
             }
-            result?;
+            filled?;
             if is_recreated && !self.dry_run {
-                report.references = Some(References::read(state, record, address, &target)?);
+                report.references = Some(References::read(state, record, address, target)?);
             }
             Ok(report)
         })
+    }
+
+    /// Restores the mail, Sieve scripts and contacts, and then activates a staged account.
+    fn fill(
+        &self,
+        writer: &mut MailWriter<'_, '_>,
+        had: Vec<PastMailbox>,
+        live: &LiveMail,
+        keeps_mail: bool,
+    ) -> Result<(), RestoreError> {
+        let (record, is_staged) = (writer.record, writer.placement.is_staged && !self.dry_run);
+        if is_staged {
+            writer.target.discard_unknown(&had)?;
+            writer.report.notes.push("The restored account has a new ID.".to_owned());
+        }
+        self.restore_folders(writer, had, live)?;
+        if is_staged {
+            self.recreated.begin(Object::Account(record))?;
+            let (staged, name) = (&writer.target.address, record.address.to_string());
+            let subject =
+                (PolicySubject::Account(record.id), RestoredSubject::Account(staged.clone()));
+            let object = Object::Account(record);
+            let notes = restore_own_policies(self, staged, subject, object, &name, &RESTRICTIONS)?;
+            writer.report.notes.extend(notes);
+        }
+        if keeps_mail {
+            let mut kept = writer.state.mail_to_keep(false, &live.removed, &[])?;
+            kept.retain(|_| self.selection.is_everything());
+            writer.restore_kept(kept, live)?;
+        }
+        writer.restore_sieve()?;
+        writer.restore_contacts()?;
+        if is_staged {
+            writer.target.publish(record, self.observer)?;
+        }
+        Ok(())
     }
 
     fn restore_folders(
@@ -337,9 +351,6 @@ let sieve = SieveTransfer {
         had: Vec<PastMailbox>,
         live: &LiveMail,
     ) -> Result<(), RestoreError> {
-        if writer.placement.is_staged {
-            writer.target.discard_unknown(&had)?;
-        }
         if live.messages().next().is_some() {
             writer.repair_bodies(&had)?;
         }
@@ -354,21 +365,6 @@ let sieve = SieveTransfer {
         let planner = MailPlanner { restore: self, shares, target, placement };
         let folders = planner.plan(named, live, Rules::Restore, writer.report)?;
         writer.write(&folders, Rules::Restore)
-    }
-
-    /// Gives a staged account its [`RESTRICTIONS`].
-    fn restrict(
-        &self,
-        record: &AccountRecord,
-        staged: &Address,
-        report: &mut AccountReport,
-    ) -> Result<(), RestoreError> {
-        let subject = (PolicySubject::Account(record.id), RestoredSubject::Account(staged.clone()));
-        let name = record.address.to_string();
-        let object = Object::Account(record);
-        let notes = restore_own_policies(self, staged, subject, object, &name, &RESTRICTIONS)?;
-        report.notes.extend(notes);
-        Ok(())
     }
 
     /// Adds the aliases and catch-alls that were removed with an account. If the account still

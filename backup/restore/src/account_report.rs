@@ -3,7 +3,7 @@
 use mailrook_types::{Address, Timestamp};
 use serde::Serialize;
 
-use super::references::References;
+use super::{error::RestoreError, references::References};
 
 /// Result of restoring one mailbox.
 #[derive(Default, Serialize)]
@@ -65,6 +65,24 @@ impl AccountReport {
             references: None,
             losses: Vec::new(),
         }
+    }
+
+    /// Restores the item `what` with `call`, unless this is a dry run, and reports the outcome.
+    pub(super) fn attempt<T>(
+        &mut self,
+        what: &str,
+        call: impl FnOnce() -> Result<T, RestoreError>,
+    ) -> Result<(), RestoreError> {
+        if self.dry_run {
+            self.notes.push(format!("Missing: {what}."));
+            return Ok(());
+        }
+        match call() {
+            Ok(_) => self.notes.push(format!("Restored: {what}.")),
+            Err(RestoreError::Refused(why)) => self.losses.push(format!("{what}: {why}")),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     pub(super) fn missing(&self) -> usize {

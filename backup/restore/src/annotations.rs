@@ -38,13 +38,7 @@ impl MailWriter<'_, '_> {
                 entry: annotation.entry,
                 value: STANDARD.encode(annotation.value),
             };
-            match self.target.step(step) {
-                Ok(()) => self.report.notes.push(format!("Restored: {what}.")),
-                Err(RestoreError::Refused(why)) => {
-                    self.report.losses.push(format!("{what}: {why}"))
-                }
-                Err(error) => return Err(error),
-            }
+            self.report.attempt(&what, || self.target.step(step))?;
         }
         Ok(())
     }

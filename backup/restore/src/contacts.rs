@@ -6,12 +6,8 @@ use mailrook_store_api::{
     batch_card_writes,
     shard::{CardWrite, ContactsQuery, limits::CARD_CHANGES_MAX},
 };
-use mailrook_types::Address;
 
-use super::{
-    account::AccountRestore, account_report::AccountReport, account_state::AccountState,
-    error::RestoreError,
-};
+use super::{account_state::AccountState, error::RestoreError, mail_writer::MailWriter};
 
 /// Reads an account's contact cards from a backup, as batches of create operations. If the backup
 /// is damaged, returns the cards before the damage, and a description of the loss.
@@ -37,56 +33,54 @@ pub(super) fn past_cards(
     Ok((batch_card_writes(writes), loss))
 }
 
-/// Adds the contact cards that the account `user` lacks. `is_new` is true if the account is
-/// recreated, or would be without `--dry-run`.
-pub(super) fn restore_contacts(
-    restore: &AccountRestore<'_>,
-    state: &AccountState<'_>,
-    user: &Address,
-    is_new: bool,
-    report: &mut AccountReport,
-) -> Result<(), RestoreError> {
-    let (batches, loss) = past_cards(state)?;
-    report.losses.extend(loss);
-    let is_whole = is_new || (restore.selection.is_everything() && restore.into_folder.is_none());
-    let add = is_whole && !restore.dry_run;
-    let (mut all_missing, mut all_changed, mut all_refused) = (0, 0, 0);
-    for batch in batches {
-        let count = batch.len() as u64;
-        if is_new && restore.dry_run {
-            all_missing += count;
-            continue;
-        }
-        let cards = batch.into_iter().filter_map(to_restored).collect();
-        match restore.server.send(restore_calls::cards(user.clone(), cards, add)) {
-            Ok((missing, changed, without_space)) => {
-                all_missing += missing.saturating_sub(without_space);
-                all_changed += changed;
-                all_refused += without_space;
+impl MailWriter<'_, '_> {
+    /// Adds the contact cards that the account lacks.
+    pub(super) fn restore_contacts(&mut self) -> Result<(), RestoreError> {
+        let (restore, user, report) = (self.restore, &self.target.address, &mut *self.report);
+        let is_new = self.placement.is_staged;
+        let (batches, loss) = past_cards(self.state)?;
+        report.losses.extend(loss);
+        let is_whole =
+            is_new || (restore.selection.is_everything() && restore.into_folder.is_none());
+        let add = is_whole && !restore.dry_run;
+        let (mut all_missing, mut all_changed, mut all_refused) = (0, 0, 0);
+        for batch in batches {
+            let count = batch.len() as u64;
+            if is_new && restore.dry_run {
+                all_missing += count;
+                continue;
             }
-            Err(RestoreError::Refused(why)) => {
-                report.losses.push(format!("{}: {why}", contacts(count)));
+            let cards = batch.into_iter().filter_map(to_restored).collect();
+            match restore.server.send(restore_calls::cards(user.clone(), cards, add)) {
+                Ok((missing, changed, without_space)) => {
+                    all_missing += missing.saturating_sub(without_space);
+                    all_changed += changed;
+                    all_refused += without_space;
+                }
+                Err(RestoreError::Refused(why)) => {
+                    report.losses.push(format!("{}: {why}", contacts(count)));
+                }
+                Err(error) => return Err(error),
             }
-            Err(error) => return Err(error),
         }
-    }
-    let verb = match (is_whole, add) {
-        (false, _) => "Restored only with the whole account",
-        (true, false) => "Missing",
-        (true, true) => "Restored",
-    };
-    let unchanged = "Changed since the backup, and left unchanged";
-    for (verb, count) in [(verb, all_missing), (unchanged, all_changed)] {
-        if count > 0 {
-            report.notes.push(format!("{verb}: {}.", contacts(count)));
+        let verb = match (is_whole, add) {
+            (false, _) => "Restored only with the whole account",
+            (true, false) => "Missing",
+            (true, true) => "Restored",
+        };
+        let unchanged = "Changed since the backup, and left unchanged";
+        for (verb, count) in [(verb, all_missing), (unchanged, all_changed)] {
+            if count > 0 {
+                report.notes.push(format!("{verb}: {}.", contacts(count)));
+            }
         }
+        if all_refused > 0 {
+            let loss = format!("{}: the address book is full", contacts(all_refused));
+            report.losses.push(loss);
+        }
+        report.creates |= is_whole && all_missing > 0;
+        Ok(())
     }
-    if all_refused > 0 {
-        let loss = format!("{}: the address book is full", contacts(all_refused));
-        report.losses.push(loss);
-    }
-    report.creates |= is_whole && all_missing > 0;
-    Ok(())
 }
 
 fn to_restored(write: CardWrite) -> Option<RestoredCard> {

@@ -16,7 +16,7 @@ use super::{
 /// Kind of account that receives the mail.
 #[derive(Clone, Copy, Default)]
 pub struct Placement {
-    /// True if the account is newly created and not yet in use.
+    /// True if the account is newly created and not yet in use, or would be without `--dry-run`.
     pub is_staged: bool,
     /// True if this or an interrupted run recreates the account. Its shares then follow later.
     pub is_recreated: bool,

@@ -37,7 +37,7 @@ const BATCHES_AHEAD: usize = 10;
 /// Messages of one request, with the description of each in the source.
 type Batch<'m> = Vec<(&'m PastMessage, NewMessage)>;
 
-/// Writer of one account's mail.
+/// Writer of one account's mail and settings.
 pub struct MailWriter<'a, 'c> {
     /// Settings of the run.
     pub restore: &'a AccountRestore<'a>,

@@ -5,7 +5,7 @@
 use mailrook_admin_api::{AdminRequest, RestoredAccount, restore_calls};
 use mailrook_store_api::{
     meta::AccountRecord,
-    shard::{AclEntry, Forwarding, SieveSnapshot},
+    shard::{AclEntry, Forwarding},
 };
 use mailrook_types::Address;
 
@@ -17,7 +17,7 @@ use super::{
     policies::PolicyReport,
     redirects::Redirects,
     shares::PastShares,
-    sieve::{activate_once, current_forwarding, forward_once},
+    sieve::{activate_once, current_forwarding, forward_once, past_sieve},
 };
 
 /// Maximum number of restored accounts for which one request searches the forwarding.
@@ -50,11 +50,8 @@ impl References {
                 acls.push((info.name.to_string(), acl));
             }
         }
-        let past = match state.sieve() {
-            // The restore of the scripts has reported it.
-            Err(RestoreError::Damaged(_)) => SieveSnapshot::default(),
-            result => result?,
-        };
+        // The restore of the scripts has reported any loss.
+        let (past, _) = past_sieve(state)?;
         Ok(References {
             record: record.clone(),
             address: address.clone(),

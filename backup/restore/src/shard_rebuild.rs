@@ -28,6 +28,7 @@ use super::{
     losses::Losses,
     offline_commands::{OfflineOperations, execute},
     removed_mail::RemovedBodies,
+    sieve::{SIEVE_SUBJECT, past_sieve},
     source::GroupSource,
 };
 
@@ -132,9 +133,7 @@ impl AccountWriter<'_> {
 
     fn write_contacts(&mut self, state: &AccountState<'_>) -> Result<(), RestoreError> {
         let (batches, loss) = past_cards(state)?;
-        if let Some(loss) = loss {
-            self.losses.add(&self.record.address, loss);
-        }
+        self.losses.add_all(&self.record.address, loss.as_slice());
         for writes in batches {
             let operation = ContactsOperation { if_in_state: None, writes };
             self.operate("contacts", AccountOperation::Contacts(operation))?;
@@ -143,17 +142,11 @@ impl AccountWriter<'_> {
     }
 
     fn write_sieve(&mut self, state: &AccountState<'_>) -> Result<(), RestoreError> {
-        const SUBJECT: &str = "Sieve scripts, vacation and forwarding";
-        let past = match state.sieve() {
-            Ok(past) if past.sieve == AccountSieve::default() => return Ok(()),
-            Ok(past) => past,
-            Err(RestoreError::Damaged(error)) => {
-                let loss = format!("{SUBJECT}: {error}");
-                self.losses.add(&self.record.address, loss);
-                return Ok(());
-            }
-            Err(error) => return Err(error),
-        };
+        let (past, loss) = past_sieve(state)?;
+        self.losses.add_all(&self.record.address, loss.as_slice());
+        if past.sieve == AccountSieve::default() {
+            return Ok(());
+        }
         let scripts = past.sieve.scripts.iter().filter_map(|info| {
             Some(SieveChange::Put {
                 name: info.name.clone(),
@@ -170,7 +163,7 @@ impl AccountWriter<'_> {
         ];
         for change in scripts.chain(settings) {
             let operation = SieveOperation { if_in_state: None, change };
-            self.operate(SUBJECT, AccountOperation::Sieve(operation))?;
+            self.operate(SIEVE_SUBJECT, AccountOperation::Sieve(operation))?;
         }
         Ok(())
     }

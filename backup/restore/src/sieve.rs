@@ -17,12 +17,12 @@ use mailrook_types::{Address, Domain, Timestamp};
 
 use super::{
     account::AccountRestore,
-    account_report::AccountReport,
     account_state::AccountState,
     counterparts::{Counterparts, Recipients},
     error::{RestoreError, damaged},
-    live_account::LiveAccount,
     losses::Losses,
+    mail_plan::Placement,
+    mail_writer::MailWriter,
     recreated::Object,
     redirects::Redirects,
 };
@@ -31,43 +31,38 @@ use super::{
 /// valid.
 const NAME_CHARS_MAX: usize = 100;
 
-/// Sieve restore of one account.
-pub(super) struct SieveTransfer<'a> {
-    pub(super) restore: &'a AccountRestore<'a>,
-    pub(super) record: &'a AccountRecord,
-    pub(super) target: &'a LiveAccount<'a>,
-    /// True if the account is recreated, or would be without `--dry-run`.
-    pub(super) is_new: bool,
-    /// Like `is_new`, but also true if an interrupted run has recreated the account.
-    pub(super) is_recreated: bool,
-    pub(super) report: &'a mut AccountReport,
+/// Name of all Sieve data in a report.
+pub(super) const SIEVE_SUBJECT: &str = "Sieve scripts, vacation and forwarding";
+
+/// Reads an account's Sieve scripts and settings. If they are damaged, returns none, and a description
+/// of the loss.
+pub(super) fn past_sieve(
+    state: &AccountState<'_>,
+) -> Result<(SieveSnapshot, Option<String>), RestoreError> {
+    match state.sieve() {
+        Err(RestoreError::Damaged(why)) => {
+            Ok((SieveSnapshot::default(), Some(format!("{SIEVE_SUBJECT}: {why}"))))
+        }
+        past => Ok((past?, None)),
+    }
 }
 
-impl SieveTransfer<'_> {
-    pub(super) fn run(mut self, state: &AccountState<'_>) -> Result<(), RestoreError> {
-        let past = match state.sieve() {
-            Ok(past) if past.sieve == AccountSieve::default() => return Ok(()),
-            Ok(past) => past,
-            Err(RestoreError::Damaged(error)) => {
-                let loss = format!("Sieve scripts, vacation and forwarding: {error}");
-                self.report.losses.push(loss);
-                return Ok(());
-            }
-            Err(error) => return Err(error),
-        };
-        let live = self.live_sieve()?;
-        self.add_scripts(&past, &live.scripts)?;
-        self.activate(&past, &live.scripts)?;
-        self.set_settings(&past.sieve, &live)
-    }
-
-    fn live_sieve(&self) -> Result<AccountSieveInfo, RestoreError> {
-        if self.is_new {
-            return Ok(AccountSieveInfo::default());
+impl MailWriter<'_, '_> {
+    pub(super) fn restore_sieve(&mut self) -> Result<(), RestoreError> {
+        let (past, loss) = past_sieve(self.state)?;
+        self.report.losses.extend(loss);
+        if past.sieve == AccountSieve::default() {
+            return Ok(());
         }
-        let address = self.target.address.clone();
-        let (sieve, _) = self.restore.server.send(AdminRequest::sieve_show(address))?;
-        Ok(*sieve)
+        let live = match self.placement.is_staged {
+            true => AccountSieveInfo::default(),
+            false => {
+                *self.restore.server.send(AdminRequest::sieve_show(self.target.address.clone()))?.0
+            }
+        };
+        self.add_scripts(&past, &live.scripts)?;
+        self.activate_script(&past, &live.scripts)?;
+        self.set_settings(&past.sieve, &live)
     }
 
     fn add_scripts(
@@ -84,7 +79,7 @@ impl SieveTransfer<'_> {
                 continue;
             };
             let mut what = format!("Sieve script {:?}", info.name);
-            if is_partial && !self.is_new {
+            if is_partial && !self.placement.is_staged {
                 let note = format!("Restored only with the whole account: {what}.");
                 self.report.notes.push(note);
                 continue;
@@ -93,21 +88,21 @@ impl SieveTransfer<'_> {
             let text = past.text(info.id).ok_or_else(missing)?;
             if name != info.name {
                 what += &format!(" as {name:?}, alongside the newer script");
-            } else if !self.is_new
+            } else if !self.placement.is_staged
                 && let Some(reason) = Redirects::of_script(text).review_reason(self.restore)?
             {
                 // The active script may include the original name.
                 name = suffixed_name(&name, &hex(info.digest));
                 what += &format!(" as {name:?}, because {reason}");
             }
-            let (target, script) = (self.target, STANDARD.encode(text));
+            let step = RestoreStep::Script { name, script: STANDARD.encode(text) };
             self.report.creates = true;
-            self.send(&what, || target.step(RestoreStep::Script { name, script }))?;
+            self.report.attempt(&what, || self.target.step(step))?;
         }
         Ok(())
     }
 
-    fn activate(
+    fn activate_script(
         &mut self,
         past: &SieveSnapshot,
         live: &[SieveScriptInfo],
@@ -115,9 +110,9 @@ impl SieveTransfer<'_> {
         let Some(info) = past.sieve.active_script() else {
             return Ok(());
         };
-        let (restore, record, target) = (self.restore, self.record, self.target);
+        let (restore, record, address) = (self.restore, self.record, &self.target.address.clone());
         // It is then activated with the references, because a target may be restored next.
-        if self.is_new
+        if self.placement.is_staged
             && let Some(reason) = Redirects::of_active_script(past).review_reason(restore)?
         {
             if restore.dry_run {
@@ -128,13 +123,13 @@ impl SieveTransfer<'_> {
             }
             return Ok(());
         }
-        let is_deferred = !self.is_new && self.is_recreated;
+        let is_deferred = !self.placement.is_staged && self.placement.is_recreated;
         let digest = hex(info.digest);
         if is_deferred || live.iter().any(|now| now.active && now.digest == digest) {
             return Ok(());
         }
         let what = format!("{:?} as the active Sieve script", info.name);
-        self.change_setting(&what, || activate_once(restore, record, &target.address, &info.name))
+        self.change_setting(&what, || activate_once(restore, record, address, &info.name))
     }
 
     fn set_settings(
@@ -142,8 +137,8 @@ impl SieveTransfer<'_> {
         past: &AccountSieve,
         live: &AccountSieveInfo,
     ) -> Result<(), RestoreError> {
-        let (restore, record, target) = (self.restore, self.record, self.target);
-        let address = &target.address;
+        let (restore, record, address) = (self.restore, self.record, &self.target.address.clone());
+        let Placement { is_staged, is_recreated, .. } = self.placement;
         let vacation = VacationInfo {
             enabled: past.vacation.is_enabled,
             from: past.vacation.from.map(Timestamp::rfc3339),
@@ -152,7 +147,7 @@ impl SieveTransfer<'_> {
             text: past.vacation.text_body.clone(),
             html: past.vacation.html_body.clone(),
         };
-        if vacation != live.vacation && (vacation.enabled || self.is_new) {
+        if vacation != live.vacation && (vacation.enabled || is_staged) {
             let state = if vacation.enabled { "on" } else { "off" };
             // The backup's reply is restored even if it is blank or has expired.
             let (what, force) = (format!("vacation reply ({state})"), true);
@@ -164,9 +159,8 @@ impl SieveTransfer<'_> {
                 ))
             })?;
         }
-        let (mut forwarding, gone) =
-            current_forwarding(restore, &past.forwarding, self.is_recreated)?;
-        if self.is_new && self.restore.dry_run {
+        let (mut forwarding, gone) = current_forwarding(restore, &past.forwarding, is_recreated)?;
+        if is_staged && self.restore.dry_run {
             let counterparts = Counterparts::load(restore)?;
             for to in gone {
                 match counterparts.live_name(&to) {
@@ -176,7 +170,7 @@ impl SieveTransfer<'_> {
                     None => forwarding.targets.push(to),
                 }
             }
-        } else if self.is_recreated && !(self.is_new && gone.is_empty()) {
+        } else if is_recreated && !(is_staged && gone.is_empty()) {
             // It is set with the references, because a target may be restored next.
             return Ok(());
         }
@@ -193,29 +187,11 @@ impl SieveTransfer<'_> {
         what: &str,
         call: impl FnOnce() -> Result<T, RestoreError>,
     ) -> Result<(), RestoreError> {
-        if self.is_new {
-            return self.send(what, call);
+        if self.placement.is_staged {
+            return self.report.attempt(what, call);
         }
         let note = format!("Changed since the backup, and left unchanged: {what}.");
         self.report.notes.push(note);
-        Ok(())
-    }
-
-    /// Sends a call unless this is a dry run, and reports the outcome.
-    fn send<T>(
-        &mut self,
-        what: &str,
-        call: impl FnOnce() -> Result<T, RestoreError>,
-    ) -> Result<(), RestoreError> {
-        if self.restore.dry_run {
-            self.report.notes.push(format!("Missing: {what}."));
-            return Ok(());
-        }
-        match call() {
-            Ok(_) => self.report.notes.push(format!("Restored: {what}.")),
-            Err(RestoreError::Refused(why)) => self.report.losses.push(format!("{what}: {why}")),
-            Err(error) => return Err(error),
-        }
         Ok(())
     }
 }
