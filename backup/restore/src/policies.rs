@@ -154,14 +154,8 @@ pub fn restore_own_policies(
     for PolicyRecord { key, value, .. } in records {
         let what = describe(key.kind, &key.name, &value, &[name]);
         let item = item_name(&key);
-        let policy = RestoredPolicy {
-            kind: key.kind.0,
-            owner: now.clone(),
-            target: None,
-            name: key.name,
-            value: Secret::new(String::from_utf8_lossy(&value).into_owned()),
-        };
-        let setting = RestoredSetting::Policy { policy: Box::new(policy) };
+        let setting =
+            RestoredSetting::Policy { policy: to_restored(&key, &value, now.clone(), None) };
         let state = restore.recreated.restore_once(user, vec![object.key()], item, setting)?;
         if state == PolicyState::Restored {
             notes.push(format!("Restored: {what}."));
@@ -231,19 +225,13 @@ impl PolicyTransfer<'_> {
         let objects = Vec::from_iter(parties.iter().filter_map(|party| party.object.clone()));
         let item = item_name(&key);
         let mut subjects = parties.into_iter().filter_map(|party| party.now);
-        let policy = RestoredPolicy {
-            kind: key.kind.0,
-            owner: subjects.next().ok_or_else(|| damaged(format!("{what} has no owner")))?,
-            target: subjects.next(),
-            name: key.name,
-            value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
-        };
-        let (restore, policy) = (self.restore, Box::new(policy));
+        let owner = subjects.next().ok_or_else(|| damaged(format!("{what} has no owner")))?;
+        let policy = to_restored(&key, &record.value, owner, subjects.next());
         let state = if is_recreated {
             let setting = RestoredSetting::Policy { policy };
-            restore.recreated.restore_once(user, objects, item, setting)
+            self.restore.recreated.restore_once(user, objects, item, setting)
         } else {
-            restore.server.send(restore_calls::policy(user.clone(), policy, false))
+            self.restore.server.send(restore_calls::policy(user.clone(), policy, false))
         };
         self.report.record_state(&what, state)
     }
@@ -284,13 +272,7 @@ impl PolicyTransfer<'_> {
         let past = self.restore.directory.list(past)?.into_iter().map(|record| record.value);
         let own = FormerOwner { accounts: [account].into(), ..FormerOwner::default() };
         for value in past.chain(serde_json::to_vec(&own).ok()) {
-            let policy = Box::new(RestoredPolicy {
-                kind: key.kind.0,
-                owner: RestoredSubject::Site,
-                target: None,
-                name: key.name.clone(),
-                value: Secret::new(String::from_utf8_lossy(&value).into_owned()),
-            });
+            let policy = to_restored(&key, &value, RestoredSubject::Site, None);
             let comparison = restore_calls::policy(user.clone(), policy, false);
             if self.restore.server.send(comparison)? == PolicyState::Unchanged {
                 return Ok(true);
@@ -353,6 +335,17 @@ impl PolicyTransfer<'_> {
             object: Some(Object::Account(&record).key()),
         })
     }
+}
+
+/// Gives a backed-up record the current names of its owner and its target.
+pub(super) fn to_restored(
+    key: &PolicyKey,
+    value: &[u8],
+    owner: RestoredSubject,
+    target: Option<RestoredSubject>,
+) -> Box<RestoredPolicy> {
+    let value = Secret::new(String::from_utf8_lossy(value).into_owned());
+    Box::new(RestoredPolicy { kind: key.kind.0, owner, target, name: key.name.clone(), value })
 }
 
 /// Name of a backed-up record in each run of a restore.

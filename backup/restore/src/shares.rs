@@ -5,8 +5,8 @@
 //! and adds no mail if the ACL has additional readers.
 
 use mailrook_admin_api::{
-    AdminRequest, MailboxShare, PolicyState, RestoredPolicy, RestoredSetting, RestoredSubject,
-    Secret, ShareGrantee, restore_calls,
+    AdminRequest, MailboxShare, PolicyState, RestoredSetting, RestoredSubject, ShareGrantee,
+    restore_calls,
 };
 use mailrook_shared_state::policies::Stored;
 use mailrook_sharing::delegation::{AccountShares, Share};
@@ -23,7 +23,7 @@ use super::{
     current_names::CurrentNames,
     error::{RestoreError, damaged},
     live_account::{LiveAccount, UNFINISHED},
-    policies::PolicyReport,
+    policies::{PolicyReport, to_restored},
     recreated::Object,
 };
 
@@ -205,13 +205,8 @@ impl<'a> PastShares<'a> {
         }) else {
             return Ok(true);
         };
-        let policy = Box::new(RestoredPolicy {
-            kind: record.key.kind.0,
-            owner: RestoredSubject::Account(self.destination.clone()),
-            target,
-            name: record.key.name,
-            value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
-        });
+        let owner = RestoredSubject::Account(self.destination.clone());
+        let policy = to_restored(&record.key, &record.value, owner, target);
         let compare = restore_calls::policy(self.destination.clone(), policy, false);
         Ok(self.restore.server.send(compare)? != PolicyState::Unchanged)
     }
