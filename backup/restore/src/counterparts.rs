@@ -29,7 +29,7 @@ pub(super) enum Recipients {
 /// Lookup of counterparts in the directory of a restore.
 pub struct Counterparts<'a> {
     restore: &'a AccountRestore<'a>,
-    names: CurrentNames,
+    pub(super) names: CurrentNames,
     /// Recipient delimiters at the time of the backup.
     delimiters: RecipientDelimiters,
     /// Backed-up targets of each alias, by its current lowercase address.

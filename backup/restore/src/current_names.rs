@@ -3,14 +3,14 @@
 
 use std::collections::HashMap;
 
-use mailrook_store_api::meta::{AccountRecord, PolicySubject};
+use mailrook_store_api::meta::{AccountRecord, PolicySubject, meta_list};
 use mailrook_types::{Address, Domain};
 
 use super::{
     account_state::DirectoryState,
     error::RestoreError,
     live_directory::LiveDirectory,
-    routes::{Route, RouteSource, past_domains, past_routes},
+    routes::{Route, RouteSource, past_routes},
 };
 
 /// Maps each renamed domain, and each current or former alias domain, to its current primary
@@ -24,7 +24,7 @@ impl CurrentNames {
         live: &LiveDirectory,
     ) -> Result<CurrentNames, RestoreError> {
         let mut primaries = live.primaries.clone();
-        for record in past_domains(directory)? {
+        for record in directory.list(meta_list::domains())? {
             if let Some(primary) = record.alias_of {
                 let now = live.primaries.get(&primary).cloned();
                 primaries.insert(record.domain, now.unwrap_or(primary));

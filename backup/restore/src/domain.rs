@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_store_api::meta::{
-    AccountRecord, DomainRecord, PolicyKey, PolicyKind, PolicySubject, SharedScript,
+    AccountRecord, DomainRecord, PolicyKey, PolicyKind, PolicySubject, SharedScript, meta_list,
 };
 use mailrook_types::{Address, Domain};
 
@@ -19,7 +19,7 @@ use super::{
     policies::restore_domain_policies,
     recreated::Object,
     references::{References, restore_references},
-    routes::{Route, RouteOutcome, RouteSource, by_account, past_domains, removed_aliases},
+    routes::{Route, RouteOutcome, RouteSource, by_account, removed_aliases},
     sieve::{restore_deferred_scripts, restore_domain_scripts},
 };
 
@@ -191,7 +191,7 @@ fn restore_names(
     domain: &Domain,
     losses: &mut Losses,
 ) -> Result<Vec<SharedScript>, RestoreError> {
-    let mut past = past_domains(restore.directory)?;
+    let mut past = restore.directory.list(meta_list::domains())?;
     past.retain(|record| names.domain(&record.domain) == *domain);
     if past.is_empty() {
         return Err(RestoreError::Refused(format!(

@@ -104,18 +104,14 @@ pub(super) fn visit_additions(
 ) -> Result<(), RestoreError> {
     let mut position = gap.position;
     while let Some(start) = source.skip_damage(shard, position)? {
-        let next_gap = visit_until_gap(source, shard, start, &mut |entry| match decode(&entry)?
-            .filter(is_addition)
-        {
-            Some(command) => {
-                visit(ImportedEntry { command: command.into_salvage().encode().into(), ..entry })
-            }
-            None => Ok(ControlFlow::Continue(())),
+        let next_gap = visit_until_gap(source, shard, start, &mut |entry| {
+            let Some(command) = decode(&entry)?.filter(is_addition) else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            visit(ImportedEntry { command: command.into_salvage().encode().into(), ..entry })
         })?;
-        match next_gap {
-            Some(gap) => position = gap.position,
-            None => break,
-        }
+        let Some(gap) = next_gap else { break };
+        position = gap.position;
     }
     Ok(())
 }

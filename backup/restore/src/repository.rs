@@ -41,8 +41,9 @@ pub struct RepositorySource {
     /// Error from a newer, damaged snapshot whose changes are not in the archived log either.
     lost_snapshot: Option<String>,
     /// Readers for the snapshot's groups; `None` for a group created after the snapshot, which is
-    /// replayed entirely from the log.
-    groups: BTreeMap<ShardId, Option<SnapshotGroup>>,
+    /// replayed entirely from the log. Each is opened on first use, because the choice of its base
+    /// snapshot lists the group's log.
+    groups: BTreeMap<ShardId, Option<OnceCell<GroupReader>>>,
     /// Point in time to restore to; `None` means the latest recovery point.
     until: Option<Timestamp>,
     /// Snapshot to restore from; `None` if all Raft groups are replayed from the start of their
@@ -54,12 +55,6 @@ pub struct RepositorySource {
     complete_until: Timestamp,
     /// Start of the backup, if the source could not be rewound as far as requested.
     late_start: Option<Timestamp>,
-}
-
-/// A group of the snapshot.
-struct SnapshotGroup {
-    /// Opened on first use, because the choice of its base snapshot lists the group's log.
-    reader: OnceCell<GroupReader>,
 }
 
 fn to_import(position: GroupPosition) -> ImportPosition {
@@ -180,8 +175,7 @@ impl RepositorySource {
 
     fn start_from(&mut self, snapshot: &SnapshotSummary) {
         for summary in &snapshot.groups {
-            let group = SnapshotGroup { reader: OnceCell::new() };
-            self.groups.insert(ShardId(summary.group), Some(group));
+            self.groups.insert(ShardId(summary.group), Some(OnceCell::new()));
         }
         self.snapshot = Some(snapshot.id.clone());
     }
@@ -343,8 +337,7 @@ impl RepositorySource {
 
     /// Checks that every shard can be restored to the target time.
     pub(super) fn check_recoverable(&self) -> Result<(), RestoreError> {
-        let until_ms = self.until_ms();
-        Ok(self.reader.check_recoverable(until_ms)?)
+        Ok(self.reader.check_recoverable(self.until_ms())?)
     }
 
     /// Limits reads to this many bytes per second.
@@ -389,13 +382,12 @@ impl RepositorySource {
         let (Some(group), Some(snapshot)) = (group, &self.snapshot) else {
             return Ok(None);
         };
-        if let Some(reader) = group.reader.get() {
+        if let Some(reader) = group.get() {
             return Ok(Some(reader));
         }
-        let base = self.reader.base_snapshot(snapshot, shard.0, self.until_ms());
-        let opened = base.and_then(|base| self.reader.group(&base, shard.0));
-        let opened = opened?;
-        Ok(Some(group.reader.get_or_init(|| opened)))
+        let base = self.reader.base_snapshot(snapshot, shard.0, self.until_ms())?;
+        let opened = self.reader.group(&base, shard.0)?;
+        Ok(Some(group.get_or_init(|| opened)))
     }
 }
 

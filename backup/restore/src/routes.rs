@@ -7,7 +7,7 @@ use std::{
 
 use mailrook_admin_api::{AdminRequest, PolicyState, RestoredSetting};
 use mailrook_store_api::meta::{
-    AccountRecord, DomainRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query,
+    AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query,
 };
 use mailrook_types::{Address, Domain, LocalPart};
 
@@ -162,13 +162,6 @@ pub(super) fn removed_aliases<'a>(
     Ok(removed)
 }
 
-/// All domains in the backup.
-pub(super) fn past_domains(
-    directory: &DirectoryState<'_>,
-) -> Result<Vec<DomainRecord>, RestoreError> {
-    directory.list(meta_list::domains())
-}
-
 /// Returns all alias targets and catch-alls in the backup.
 pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, RestoreError> {
     let (mut targets, mut aliases) = (Vec::new(), HashSet::new());
@@ -177,7 +170,7 @@ pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, 
         let from = RouteSource::Alias(alias.address);
         targets.extend(alias.targets.into_iter().map(|target| (from.clone(), target)));
     }
-    for record in past_domains(directory)? {
+    for record in directory.list(meta_list::domains())? {
         let from = RouteSource::CatchAll(record.domain);
         targets.extend(record.catch_all.map(|target| (from, target)));
     }

@@ -68,7 +68,6 @@ impl LoadedRecords {
 /// treated as absent if damaged.
 pub(super) struct BackupView<'a> {
     pub(super) source: &'a dyn GroupSource,
-    shard: ShardId,
     loaded: LoadedRecords,
     /// Prefetched chunks and parts.
     bodies: RefCell<HashMap<Vec<u8>, Vec<u8>>>,
@@ -85,7 +84,7 @@ impl<'a> BackupView<'a> {
     pub(super) fn new(source: &'a dyn GroupSource, loaded: LoadedRecords) -> BackupView<'a> {
         BackupView {
             source,
-            shard: loaded.shard,
+
             loaded,
             bodies: RefCell::default(),
             body_records: RefCell::default(),
@@ -116,13 +115,13 @@ impl<'a> BackupView<'a> {
 
     /// Prefetches a batch of body chunks with their parts. Returns for each key whether it exists.
     pub(super) fn read_ahead(&self, keys: Vec<Vec<u8>>) -> Result<Vec<bool>, RestoreError> {
-        let read = self.source.bodies(self.shard, &keys)?;
+        let read = self.source.bodies(self.loaded.shard, &keys)?;
         let found = read.iter().map(Option::is_some).collect();
         let mut parts: Vec<Vec<u8>> =
             read.iter().flatten().flat_map(|chunk| chunk_part_keys(chunk)).collect();
         parts.sort_unstable();
         parts.dedup();
-        let read_parts = self.source.bodies(self.shard, &parts)?;
+        let read_parts = self.source.bodies(self.loaded.shard, &parts)?;
         let read = keys.into_iter().zip(read).chain(parts.into_iter().zip(read_parts));
         let read = read.filter_map(|(key, body)| Some((key, body?)));
         self.bodies.borrow_mut().extend(read);
@@ -144,7 +143,7 @@ impl<'a> BackupView<'a> {
         };
         let end = prefix_end(BODY_RECORDS);
         match self.source.visit_records(
-            self.shard,
+            self.loaded.shard,
             KeySpace::Index,
             (BODY_RECORDS, &end),
             &mut visit,
@@ -189,7 +188,7 @@ impl ReadView for BackupView<'_> {
             if let Some(body) = self.bodies.borrow().get(key) {
                 return Ok(Some(body.clone()));
             }
-            let found = self.source.bodies(self.shard, &[key.to_vec()]);
+            let found = self.source.bodies(self.loaded.shard, &[key.to_vec()]);
             let found = found.map_err(|error| self.failed(error))?;
             return Ok(found.into_iter().next().flatten());
         }
@@ -210,7 +209,7 @@ impl ReadView for BackupView<'_> {
             found = Some(value.to_vec());
             ControlFlow::Break(())
         };
-        let read = self.source.visit_records(self.shard, space, (key, &end), &mut visit);
+        let read = self.source.visit_records(self.loaded.shard, space, (key, &end), &mut visit);
         self.tolerate_damage(read)?;
         Ok(found)
     }
@@ -245,7 +244,7 @@ impl ReadView for BackupView<'_> {
         }
         let read = match direction {
             ScanDirection::Forward => {
-                self.source.visit_records(self.shard, space, (start, end), visit)
+                self.source.visit_records(self.loaded.shard, space, (start, end), visit)
             }
             ScanDirection::Backward => {
                 let mut all = Vec::new();
@@ -254,7 +253,7 @@ impl ReadView for BackupView<'_> {
                     ControlFlow::Continue(())
                 };
                 let range = (start, end);
-                let read = self.source.visit_records(self.shard, space, range, &mut collect);
+                let read = self.source.visit_records(self.loaded.shard, space, range, &mut collect);
                 let _ = all.iter().rev().try_for_each(|(key, value)| visit(key, value));
                 read
             }

@@ -20,7 +20,6 @@ use super::{
     account::AccountRestore,
     account_state::DirectoryState,
     counterparts::Counterparts,
-    current_names::CurrentNames,
     error::{RestoreError, damaged},
     live_account::{LiveAccount, UNFINISHED},
     policies::{PolicyReport, to_restored},
@@ -30,7 +29,7 @@ use super::{
 /// Shares of a backed-up account, with grantees by their current addresses.
 pub struct PastShares<'a> {
     restore: &'a AccountRestore<'a>,
-    names: CurrentNames,
+
     counterparts: Counterparts<'a>,
     grants: AccountShares,
     /// ID of the owner in the backup.
@@ -52,12 +51,11 @@ impl<'a> PastShares<'a> {
         record: &AccountRecord,
         destination: &Address,
     ) -> Result<PastShares<'a>, RestoreError> {
-        let names = CurrentNames::load(restore.directory, restore.live)?;
+        let counterparts = Counterparts::load(restore)?;
         let mut shares = PastShares {
             restore,
-            is_same_domain: names.domain(&record.address.domain) == destination.domain,
-            names,
-            counterparts: Counterparts::load(restore)?,
+            is_same_domain: counterparts.names.domain(&record.address.domain) == destination.domain,
+            counterparts,
             grants: past_grants(restore.directory, record.id)?,
             owner: record.id,
             object: Object::Account(record).key(),
@@ -195,7 +193,7 @@ impl<'a> PastShares<'a> {
         let Some(group) = self.changed_group(grantee)? else {
             return Ok(false);
         };
-        let target = Some(RestoredSubject::Alias(self.names.address(&group)));
+        let target = Some(RestoredSubject::Alias(self.counterparts.names.address(&group)));
         let referring = PolicySelection::Referring(PolicySubject::Alias(group));
         let records = self.restore.directory.list(meta_list::policies(referring))?;
         let Some(record) = records.into_iter().find(|of| {
@@ -235,13 +233,13 @@ impl<'a> PastShares<'a> {
     /// Finds the current address of an account or group; `None` if it has passed to a successor.
     fn locate(&self, subject: &PolicySubject) -> Result<Option<ShareGrantee>, RestoreError> {
         let (directory, live) = (self.restore.directory, self.restore.live);
-        let address = match self.names.subject(subject) {
+        let address = match self.counterparts.names.subject(subject) {
             PolicySubject::Alias(group) => live.account(&group).is_none().then_some(group),
             PolicySubject::Account(id) => {
                 let Some(record) = directory.read(meta_query::account_by_id(id))? else {
                     return Ok(None);
                 };
-                let record = self.names.record(*record);
+                let record = self.counterparts.names.record(*record);
                 match live.locate(&record, self.restore.server) {
                     // A removed account may still be restored under its address.
                     Ok(address) => address.or(Some(record.address)),

@@ -28,8 +28,7 @@ use mailrook_types::Timestamp;
 use zeroize::Zeroizing;
 
 pub use self::backup::{BackupCommand, run_backup};
-#[cfg(test)]
-pub(crate) use self::cluster::held_text;
+
 use crate::{error::RestoreError, repository::RepositorySource};
 
 /// Maximum size of a key file; enough for several keys and comments.

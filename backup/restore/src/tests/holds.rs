@@ -13,7 +13,7 @@ use mailrook_types::Feature;
 
 use super::*;
 use crate::{
-    cluster_import::records_hold_reasons, command::held_text, offline_commands::list_jobs,
+    cluster_import::records_hold_reasons, command::cluster::held_text, offline_commands::list_jobs,
 };
 
 /// Restores a queue with one waiting job and one that a domain's rule holds. Returns the reasons of
