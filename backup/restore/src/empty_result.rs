@@ -1,6 +1,7 @@
 //! Diagnosis of a restore that found nothing missing, usually because of the wrong options.
 
 use mailrook_admin_api::counted;
+use mailrook_backup::exact_time;
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Timestamp};
 
@@ -8,7 +9,6 @@ use super::{
     account::AccountRestore,
     account_report::AccountReport,
     error::{RestoreError, failed},
-    point_in_time,
     repository::RepositorySource,
     selection::Selection,
 };
@@ -45,7 +45,7 @@ impl AccountRestore<'_> {
                      deletion of {}, up to {}. To undo the deletion, add --deleted-since {}",
                     counted(count as u64, "message", "messages"),
                     last.rfc3339(),
-                    point_in_time::argument(first)
+                    exact_time(first.0)
                 )));
             }
             match source.period_before()? {

@@ -48,7 +48,6 @@ mod mbox;
 mod moving_account;
 pub mod observer;
 mod offline_commands;
-pub mod point_in_time;
 pub mod policies;
 pub mod queue_replay;
 pub mod recreated;

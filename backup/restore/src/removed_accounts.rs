@@ -3,12 +3,11 @@
 
 use std::collections::HashSet;
 
+use mailrook_backup::exact_time;
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Timestamp};
 
-use super::{
-    account_state::DirectoryState, error::RestoreError, point_in_time, source::GroupSource,
-};
+use super::{account_state::DirectoryState, error::RestoreError, source::GroupSource};
 
 /// Account that was removed.
 #[derive(Clone)]
@@ -27,7 +26,7 @@ impl RemovedAccount {
             Some(time) => format!("at {}", time.rfc3339()),
             None => format!("after {}", self.last_seen.rfc3339()),
         };
-        let at = point_in_time::argument(self.last_seen);
+        let at = exact_time(self.last_seen.0);
         format!("it was removed {time}; add --at {at}")
     }
 }
@@ -102,7 +101,7 @@ impl DirectoryState<'_> {
                  restore the mail that the account had then, with it to restore mail deleted \
                  earlier",
                 time.rfc3339(),
-                point_in_time::argument(account.last_seen)
+                exact_time(account.last_seen.0)
             );
             Some((account.record.address.to_lowercase(), loss))
         };

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use mailrook_admin_api::{AdminRequest, S3Access};
 use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, shard_name, table};
 use mailrook_backup::{
-    BackupCatalog, BackupTarget, Identity, Site, SnapshotSummary, find_site, sites,
+    BackupCatalog, BackupTarget, Identity, Site, SnapshotSummary, exact_time, find_site, sites,
 };
 use mailrook_backup_service::{SettingsError, configured_access};
 use mailrook_config::BackupConfig;
@@ -27,7 +27,7 @@ use super::{
     browse::{self, BrowseArguments},
     verify::{self, VerifyArguments},
 };
-use crate::{admin_connection::AdminConnection, error::RestoreError, point_in_time};
+use crate::{admin_connection::AdminConnection, error::RestoreError};
 
 /// Subcommands of `mailrook backup`.
 #[derive(Debug, Subcommand)]
@@ -357,7 +357,7 @@ fn abandoned_timelines(
         abandoned.extend(ends.iter().map(|end| (end.time_ms, ShardId(*group))));
     }
     abandoned.sort_unstable();
-    let row = |(end_ms, shard)| (shard, point_in_time::argument(Timestamp(end_ms)));
+    let row = |(end_ms, shard)| (shard, exact_time(end_ms));
     Ok(abandoned.into_iter().map(row).collect())
 }
 

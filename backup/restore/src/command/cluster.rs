@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
 use mailrook_admin_host::stored_settings::StoredSettings;
-use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity, NextSite, sites};
+use mailrook_backup::{
+    BackupCatalog, BackupReader, BackupTarget, Identity, NextSite, exact_time, sites,
+};
 use mailrook_cluster::{DataDirImport, Node, RestoredPart, import_folder};
 use mailrook_config::{Config, ConfigError, ConfigSource};
 use mailrook_control::NodeCredentialFiles;
@@ -30,7 +32,6 @@ use crate::{
     error::{RestoreError, failed},
     later_legal_holds::later_legal_holds,
     later_revocations::{PendingRevocations, later_revocations},
-    point_in_time,
     repository::RepositorySource,
     revocations::Revocation,
 };
@@ -142,7 +143,7 @@ pub fn warn_of_unmerged(target: &BackupTarget, source: &RepositorySource, contex
     let recorded_ends = recorded.iter().map(|history| Timestamp(history.end_ms));
     ends.extend(recorded_ends.map(|end| source.history_end(end).unwrap_or(end).0));
     for end_ms in ends {
-        let (from, at) = (target.exact_path(), point_in_time::argument(Timestamp(end_ms)));
+        let (from, at) = (target.exact_path(), exact_time(end_ms));
         context.output.warn(&format!(
             "this site had been rolled back, and still lacks the mail and changes that it lost up \
              to {at}. Revoke again the passwords, tokens, roles, shares and other rights that were \

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, fs, ops::ControlFlow, path::Path, rc::Rc};
 
-use mailrook_backup::{BackupTarget, Identity};
+use mailrook_backup::{BackupTarget, Identity, exact_time};
 use mailrook_cluster::{DataDirImport, ImportPosition, LogAnchor, import_folder};
 use mailrook_kv::{KeySpace, KvStore, prefix_end};
 use mailrook_mailbox::{account_keys, body_part_keys, check_invariants, single_chunk_key};
@@ -26,7 +26,6 @@ use crate::{
     error::RestoreError,
     losses::Losses,
     mbox::MboxExport,
-    point_in_time,
     repository::RepositorySource,
     selection::Selection,
     source::{EntryVisitor, GroupSource, RecordVisitor},
@@ -537,7 +536,7 @@ fn deleted_since_reports_a_removal_of_the_account() {
         export.run(Some(&a.address), "").unwrap();
         export.losses.text()
     };
-    let at = format!("--at {}", point_in_time::argument(Timestamp(removed - 1)));
+    let at = format!("--at {}", exact_time(removed - 1));
     assert!(losses(since).contains(&at), "{}", losses(since));
     assert_eq!(losses(Timestamp(removed + 1)), "");
 }

@@ -363,7 +363,7 @@ fn advice_finds_an_account_that_a_recovery_lost() {
     let mut scenario = Scenario::new(0);
     let lost = scenario.cluster.add("c@example.test");
     scenario.snapshot();
-    let at = crate::point_in_time::argument(Timestamp(scenario.cluster.time_ms));
+    let at = mailrook_backup::exact_time(scenario.cluster.time_ms);
     scenario.recover(ShardId::META, scenario.replicated[&ShardId::META]);
     scenario.snapshot();
     let source = scenario.open(scenario.cluster.time_ms);
