@@ -3,7 +3,7 @@
 use mailrook_admin_cli::{CliError, Context, counted, human_bytes};
 use serde_json::json;
 
-use super::{SourceArguments, progress::Progress};
+use super::{SourceArguments, backup::refused, progress::Progress};
 use crate::{
     account_state::DirectoryState,
     error::RestoreError,
@@ -22,7 +22,10 @@ pub fn run(
     source.limit_rate(context);
     let mut accounts = DirectoryState::with(&source, |directory| directory.accounts())?;
     for at in 0..accounts.len().min(count) {
-        let other = at + random_below(accounts.len() - at)?;
+        let random = getrandom::u64().map_err(|error| {
+            refused(format!("the system random number generator failed: {error}"))
+        })?;
+        let other = at + (random % (accounts.len() - at) as u64) as usize;
         accounts.swap(at, other);
     }
     accounts.truncate(count);
@@ -77,14 +80,4 @@ pub fn run(
              finds damaged files, and marks them for repair by the next backup"
         ))),
     }
-}
-
-/// Random number below `end`, which must not be zero.
-fn random_below(end: usize) -> Result<usize, CliError> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).map_err(|error| {
-        CliError::Refused(format!("the system random number generator failed: {error}"))
-    })?;
-    let number = u64::from_be_bytes(bytes) % (end as u64).max(1);
-    usize::try_from(number).map_err(|error| CliError::Refused(error.to_string()))
 }

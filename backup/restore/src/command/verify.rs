@@ -1,13 +1,9 @@
 //! `mailrook backup verify`: checks that the backups in a repository are intact and recent.
 
-use std::{
-    collections::BTreeMap,
-    io::{IsTerminal, Write},
-    num::NonZero,
-};
+use std::{collections::BTreeMap, num::NonZero, sync::Mutex};
 
 use clap::Args;
-use mailrook_admin_cli::{CliError, Context, human_bytes};
+use mailrook_admin_cli::{CliError, Context, counted, human_bytes};
 use mailrook_backup::{BackupCatalog, BackupError, SnapshotSummary, Verified, VerifyDepth};
 use mailrook_config::TimeSpan;
 use mailrook_types::Timestamp;
@@ -16,6 +12,7 @@ use serde_json::json;
 use super::{
     SourceArguments, affected,
     backup::{is_configured, open, refused},
+    progress::Progress,
     trial_restore,
 };
 
@@ -107,11 +104,10 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
     if let Some(divergence) = divergence {
         return Err(CliError::Refused(divergence));
     }
-    let count = match verified.problems.len() {
-        0 => return staleness.map_or(Ok(()), |stale| Err(CliError::Refused(stale))),
-        1 => "1 problem".to_owned(),
-        count => format!("{count} problems"),
-    };
+    if verified.problems.is_empty() {
+        return staleness.map_or(Ok(()), |stale| Err(CliError::Refused(stale)));
+    }
+    let count = counted(verified.problems.len() as u64, "problem", "problems");
     Err(CliError::Refused(match verified.unrecorded {
         None => format!(
             "{count}. The next backup to this repository rewrites all affected data that the \
@@ -159,19 +155,13 @@ fn verify_files(catalog: &BackupCatalog, context: &Context) -> Result<Verified, 
     if let Ok(config) = context.config() {
         catalog.set_rate_limit(config.backup.rate_max.0);
     }
-    let shows = !context.output.is_json() && std::io::stderr().is_terminal();
-    let progress = |read: u64, all: u64| {
-        if shows {
-            let (read, all) = (human_bytes(read), human_bytes(all));
-            // A failure to show progress is harmless.
-            let _ = write!(std::io::stderr(), "\r\x1b[K{read} of {all} read");
+    let progress = Mutex::new(Progress::new(context));
+    let show = |read: u64, all: u64| {
+        if let Ok(progress) = progress.lock() {
+            progress.show(&format!("{} of {} read", human_bytes(read), human_bytes(all)));
         }
     };
-    let verified = catalog.verify(VerifyDepth::Contents, &progress);
-    if shows {
-        let _ = write!(std::io::stderr(), "\r\x1b[K");
-    }
-    verified.map_err(refused)
+    catalog.verify(VerifyDepth::Contents, &show).map_err(refused)
 }
 
 /// Latest point in time that the damage affects; `None` means the latest recovery point.
@@ -187,10 +177,7 @@ fn success_text(verified: &Verified, newest: Timestamp) -> String {
             true => "All backups are intact",
             false => "The newest backup is intact",
         },
-        match verified.snapshots {
-            1 => "1 backup".to_owned(),
-            count => format!("{count} backups"),
-        },
+        counted(verified.snapshots, "backup", "backups"),
         newest.rfc3339(),
         human_bytes(verified.bytes),
         match verified.gaps.is_empty() {
