@@ -34,8 +34,8 @@ pub enum RestoreStep {
     },
     /// Reads bodies on the account's shard, to find the damaged ones.
     FindDamaged {
-        /// Digests of up to 16 bodies, in Base64.
-        digests: Vec<String>,
+        /// Digests of up to 16 bodies.
+        digests: Vec<BlobHash>,
     },
     /// Creates the account, with its passwords given as verifiers (hashes).
     Account {
@@ -59,8 +59,6 @@ pub enum RestoreStep {
     FindRestored { origin: String },
     /// Adds an inactive Sieve script, given in Base64. An existing script is never replaced.
     Script { name: String, script: String },
-    /// Sets the forwarding of a new account. The forwarding targets need not exist yet.
-    Forwarding { forwarding: ForwardingInfo },
     /// Compares a backed-up policy record with the live one. The request's `user` need not exist.
     Policy {
         policy: Box<RestoredPolicy>,
@@ -275,7 +273,7 @@ pub struct RestoredSecondFactor {
 #[serde(rename_all = "kebab-case")]
 pub enum RestoreReply {
     /// Digests of the bodies that cannot be read.
-    Damaged { digests: Vec<String> },
+    Damaged { digests: Vec<BlobHash> },
     /// The step succeeded.
     Done,
     /// ID of the account that was restored in place of a removed one; `None` if it was never

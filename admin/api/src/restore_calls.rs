@@ -10,8 +10,6 @@ use crate::{
 calls! {
     AdminRequest => AdminReply;
 
-
-
     /// Lists a page of the bodies that are marked as removed.
     pub fn list_removed(user: Address, after: Option<BlobHash>) -> Vec<BlobHash> {
         AdminRequest::Restore { user, step: RestoreStep::ListRemoved { after } };
@@ -19,11 +17,10 @@ calls! {
     }
 
     /// Returns the digests of the damaged bodies among these.
-    pub fn find_damaged(user: Address, digests: Vec<String>) -> Vec<String> {
+    pub fn find_damaged(user: Address, digests: Vec<BlobHash>) -> Vec<BlobHash> {
         AdminRequest::Restore { user, step: RestoreStep::FindDamaged { digests } };
         AdminReply::Restored { restored: RestoreReply::Damaged { digests } } => digests,
     }
-
 
     /// Returns the id of the account that was restored from `origin`, if any.
     pub fn find_restored(user: Address, origin: String) -> Option<String> {
@@ -35,12 +32,6 @@ calls! {
     pub fn policy(user: Address, policy: Box<RestoredPolicy>, add: bool) -> PolicyState {
         AdminRequest::Restore { user, step: RestoreStep::Policy { policy, add } };
         AdminReply::Restored { restored: RestoreReply::Policy(state) } => state,
-    }
-
-    /// Defers the mail for `address` while the staging account `user` exists.
-    pub fn defer(user: Address, address: Address) -> () {
-        AdminRequest::Restore { user, step: RestoreStep::Defer { address } };
-        AdminReply::Restored { restored: RestoreReply::Done } => (),
     }
 
     /// Returns true if an object is marked as unfinished, after applying `set`.

@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminReply, ForwardingInfo, QUOTA_UNLIMITED, RestoreReply, RestoreStep, RestoredPassword,
-    RestoredSecondFactor,
+    AdminReply, QUOTA_UNLIMITED, RestoreReply, RestoreStep, RestoredPassword, RestoredSecondFactor,
 };
 use mailrook_directory::restored::origin_setting;
 use mailrook_migrate_mailbox::Stores;
 use mailrook_recovery_state::{Fork, defer_while_staged};
-use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
     DirectoryCalls, MailstoreCalls, StoreError,
     meta::{Credential, MetaCommand, NewAccount, SecondFactor, TotpKey, meta_command},
@@ -26,10 +24,6 @@ use super::{
     folder_restore::update_lease,
     request_handler::{AdminError, AdminResult, RequestHandler, meta_scope},
 };
-
-fn restored(reply: RestoreReply) -> AdminResult {
-    Ok(AdminReply::Restored { restored: reply })
-}
 
 fn refused(refusal: CommandRefusal) -> AdminError {
     AdminError::Refused(refusal.to_string())
@@ -51,7 +45,7 @@ impl RequestHandler {
     pub(super) async fn take_restore_step(&self, user: &Address, step: RestoreStep) -> AdminResult {
         let (directory, account) = (&*self.directory, || self.known_account(user));
         let done = |()| RestoreReply::Done;
-        restored(match step {
+        let restored = match step {
             RestoreStep::Lease { holder, release } => {
                 RestoreReply::Lease { holder: update_lease(&self.tables, holder, release).await? }
             }
@@ -81,7 +75,7 @@ impl RequestHandler {
                     quota_storage_bytes: quota_bytes,
                     quota_messages,
                 };
-                return self.restore_account(new, enabled, passwords, second_factor).await;
+                done(self.restore_account(new, enabled, passwords, second_factor).await?)
             }
             RestoreStep::FindRestored { origin } => {
                 let id = directory.setting(&origin_setting(&origin)).await?;
@@ -126,29 +120,27 @@ impl RequestHandler {
                 self.sieve.restore_script(account().await?.id, &name, text).await?;
                 RestoreReply::Done
             }
-            RestoreStep::Forwarding { forwarding } => {
-                return self.restore_forwarding(account().await?.id, forwarding).await;
-            }
             RestoreStep::Cards { cards, add } => {
                 self.restore_cards(account().await?.id, cards, add).await?
             }
             RestoreStep::Annotation { mailbox, entry, value } => {
                 let (entry, value) = (entry.to_ascii_lowercase(), Some(decode_base64(&value)?));
                 let update = AnnotationUpdate { entry, value };
-                return self.restore_annotation(account().await?.id, mailbox, update).await;
+                done(self.restore_annotation(account().await?.id, mailbox, update).await?)
             }
             RestoreStep::RebindShares { removed } => {
                 Box::pin(self.rebind_shares(removed, &*account().await?)).await?
             }
-            RestoreStep::FindDamaged { digests } => {
-                return self.find_damaged(account().await?.id, digests).await;
-            }
+            RestoreStep::FindDamaged { digests } => RestoreReply::Damaged {
+                digests: self.find_damaged(account().await?.id, digests).await?,
+            },
             RestoreStep::ListRemoved { after } => {
                 let id = account().await?.id;
                 let bodies = self.mailstore.read_account(id, retention_call::removed(id, after));
                 RestoreReply::Removed(bodies.await?.unwrap_or_default())
             }
-        })
+        };
+        Ok(AdminReply::Restored { restored })
     }
 
     /// Returns the parts of the store that hold an account's mail and its shares.
@@ -160,26 +152,12 @@ impl RequestHandler {
         }
     }
 
-    pub(super) async fn restore_forwarding(
-        &self,
-        account: AccountId,
-        forwarding: ForwardingInfo,
-    ) -> AdminResult {
-        let forwarding = Forwarding {
-            targets: forwarding.targets,
-            keep_copy: forwarding.keep_copy,
-            ..Forwarding::default()
-        };
-        self.sieve.restore_forwarding(account, forwarding).await?;
-        restored(RestoreReply::Done)
-    }
-
     async fn restore_annotation(
         &self,
         account: AccountId,
         mailbox: Option<String>,
         update: AnnotationUpdate,
-    ) -> AdminResult {
+    ) -> Result<(), AdminError> {
         let mailbox = match mailbox {
             Some(name) => {
                 let name = MailboxRef::Name(mailbox_name(&name)?);
@@ -194,7 +172,7 @@ impl RequestHandler {
             .execute_operation(&mut sequence, account, annotate)
             .await?
             .map_err(refused)?;
-        restored(RestoreReply::Done)
+        Ok(())
     }
 
     async fn restore_account(
@@ -203,9 +181,8 @@ impl RequestHandler {
         enabled: bool,
         passwords: Vec<RestoredPassword>,
         second_factor: Option<RestoredSecondFactor>,
-    ) -> AdminResult {
+    ) -> Result<(), AdminError> {
         let address = new.address.clone();
-        let staged = address.clone();
         // A restore lifts the quota, which the mail may exceed. A storage limit allows no unlimited
         // account, so the account borrows all that is left until it gets its own quota.
         if new.quota_storage_bytes == Some(QUOTA_UNLIMITED)
@@ -214,7 +191,7 @@ impl RequestHandler {
             // In a full domain, the directory refuses even one byte.
             new.quota_storage_bytes = Some(free.max(1));
         }
-        self.record_staging(&staged).await?;
+        self.record_staging(&address).await?;
         let mut commands = vec![MetaCommand::AddAccount(new)];
         if !enabled {
             // Disable the account before adding passwords, so that no login can succeed.
@@ -246,28 +223,24 @@ impl RequestHandler {
             self.directory.write(meta_command::edit(command)).await??;
         }
         // A concurrent restore may have pruned the address before the account existed.
-        self.record_staging(&staged).await?;
-        restored(RestoreReply::Done)
+        self.record_staging(&address).await?;
+        Ok(())
     }
 
-    async fn find_damaged(&self, account: AccountId, asked: Vec<String>) -> AdminResult {
+    async fn find_damaged(
+        &self,
+        account: AccountId,
+        asked: Vec<BlobHash>,
+    ) -> Result<Vec<BlobHash>, AdminError> {
         if asked.len() > RestoreStep::DIGESTS_MAX {
             let text = format!("send at most {} digests at a time", RestoreStep::DIGESTS_MAX);
             return Err(AdminError::Invalid(text));
         }
-        let mut reads = Vec::new();
-        for digest in &asked {
-            let bytes = STANDARD.decode(digest).unwrap_or_default();
-            let invalid = |_| AdminError::Invalid("a digest must be 32 bytes in Base64".to_owned());
-            let hash = BlobHash(<[u8; 32]>::try_from(bytes).map_err(invalid)?);
-            reads.push(self.is_body_damaged(account, hash));
-        }
+        let reads = Vec::from_iter(asked.iter().map(|hash| self.is_body_damaged(account, *hash)));
         // In a cluster, each damaged body takes the store's timeout, so read them concurrently.
         let results = futures::future::try_join_all(reads).await?;
-        let digests = (asked.into_iter().zip(results))
-            .filter_map(|(digest, is_damaged)| is_damaged.then_some(digest))
-            .collect();
-        restored(RestoreReply::Damaged { digests })
+        let results = asked.into_iter().zip(results);
+        Ok(results.filter_map(|(hash, is_damaged)| is_damaged.then_some(hash)).collect())
     }
 
     async fn is_body_damaged(

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use mailrook_admin_api::{PolicyState, RestoredSetting};
+use mailrook_admin_api::{ForwardingInfo, PolicyState, RestoredSetting};
 use mailrook_shared_state::{Codec, Table, table_ids};
+use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{meta::MetaCommand, shard::ScriptRef};
 use mailrook_types::{Address, Timestamp};
 
@@ -94,9 +95,11 @@ impl RequestHandler {
                 let target = Some(user.clone());
                 self.change(MetaCommand::SetCatchAll { domain, target }).await
             }
-            RestoredSetting::Forwarding { forwarding } => {
+            RestoredSetting::Forwarding { forwarding: ForwardingInfo { targets, keep_copy } } => {
+                let forwarding = Forwarding { targets, keep_copy, ..Forwarding::default() };
                 let account = self.known_account(user).await?.id;
-                self.restore_forwarding(account, forwarding).await
+                self.sieve.restore_forwarding(account, forwarding).await?;
+                return Ok(PolicyState::Restored);
             }
             RestoredSetting::ActiveScript { name } => {
                 // Unlike `sieve activate`, this leaves a disabled account's scripts suspended.

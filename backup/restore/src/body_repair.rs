@@ -2,7 +2,6 @@
 //!
 //! The server must read the selected mail to find them, so this runs only while it may have damage.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{RestoreStep, counted, restore_calls};
 use mailrook_migrate_mailbox::{Destination, UidChoice};
 
@@ -49,14 +48,12 @@ impl MailWriter<'_, '_> {
         &self,
         messages: &[&'m PastMessage],
     ) -> Result<Vec<&'m PastMessage>, RestoreError> {
-        let digest = |message: &&PastMessage| STANDARD.encode(message.detail.hash.0);
         let mut damaged = Vec::new();
         for some in messages.chunks(RestoreStep::DIGESTS_MAX) {
-            let digests = some.iter().map(digest).collect();
+            let digests = some.iter().map(|of| of.detail.hash).collect();
             let call = restore_calls::find_damaged(self.target.address.clone(), digests);
-            self.target.check_lease()?;
-            let found = self.target.server.send(call)?;
-            damaged.extend(some.iter().copied().filter(|of| found.contains(&digest(of))));
+            let found = self.target.call(call)?;
+            damaged.extend(some.iter().copied().filter(|of| found.contains(&of.detail.hash)));
         }
         Ok(damaged)
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
     AdminCall, AdminRequest, LifecycleRequest, MailboxShare, PasswordScope, QUOTA_UNLIMITED,
-    RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
+    RestoreStep, RestoredPassword, RestoredSecondFactor, Secret,
 };
 use mailrook_admin_host::RestoreMonitor;
 use mailrook_migrate_mailbox::{AccountMail, Folder, MailError};
@@ -78,8 +78,7 @@ impl<'c> LiveAccount<'c> {
             passwords: passwords.collect(),
             second_factor: past_second_factor(directory, record)?,
         })?;
-        let defer = restore_calls::defer(account.address.clone(), record.address.clone());
-        server.send(defer)?;
+        account.step(RestoreStep::Defer { address: record.address.clone() })?;
         account.list_folders()?;
         Ok(account)
     }
@@ -122,7 +121,7 @@ impl<'c> LiveAccount<'c> {
 
     /// Fails if this restore has lost its lease, in which case another node may have started a
     /// restore.
-    pub(super) fn check_lease(&self) -> Result<(), RestoreError> {
+    fn check_lease(&self) -> Result<(), RestoreError> {
         if self.monitor.is_none_or(RestoreMonitor::holds_lease) {
             return Ok(());
         }
