@@ -123,7 +123,7 @@ impl ColdStore {
         own: &[String],
         within: Duration,
     ) -> Result<bool, TierError> {
-        let claims = self.checked()?.reads.list(&format!("claims/{cluster:032x}"), "");
+        let claims = self.checked()?.reads.list(&format!("claims/{cluster:032x}"));
         let claims = claims.map_err(unavailable)?;
         let newest_ms = |is_own: bool| {
             let claims = claims.iter().filter(|claim| own.contains(&claim.name) == is_own);
@@ -170,7 +170,7 @@ impl PackStore for ColdStore {
     }
 
     fn list(&self, directory: &str) -> Result<Vec<(String, u64)>, TierError> {
-        let files = self.checked()?.reads.list(&format!("{PACKS}/{directory}"), "");
+        let files = self.checked()?.reads.list(&format!("{PACKS}/{directory}"));
         Ok(files.map_err(unavailable)?.into_iter().map(|file| (file.name, file.bytes)).collect())
     }
 

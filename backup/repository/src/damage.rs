@@ -55,7 +55,7 @@ pub(crate) struct DamageMarks(pub(crate) Vec<DamageMark>);
 
 impl DamageMarks {
     pub(crate) fn read(repository: &Repository) -> Result<DamageMarks, BackupError> {
-        let files = repository.storage.list("removed", "")?;
+        let files = repository.storage.list("removed")?;
         let marks = files.iter().filter_map(|file| DamageMark::parse(&file.name));
         Ok(DamageMarks(marks.collect()))
     }

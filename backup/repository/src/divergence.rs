@@ -79,7 +79,7 @@ impl Repository {
     }
 
     fn marked_times(&self, prefix: &str) -> Result<Vec<i64>, BackupError> {
-        let files = self.storage.list("removed", "")?;
+        let files = self.storage.list("removed")?;
         let ends =
             files.iter().filter_map(|file| file.name.strip_prefix(prefix)?.parse::<i64>().ok());
         Ok(ends.collect())

@@ -68,9 +68,9 @@ impl Storage for MortalStorage {
         self.storage.write(name, content)
     }
 
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError> {
+    fn list(&self, folder: &str) -> Result<Vec<StoredFile>, BackupError> {
         self.look()?;
-        self.storage.list(folder, after)
+        self.storage.list(folder)
     }
 
     fn list_folders(&self, folder: &str) -> Result<Vec<String>, BackupError> {

@@ -72,7 +72,7 @@ impl Repository {
     pub(crate) fn lost_snapshots(&self) -> Result<BTreeSet<SnapshotId>, BackupError> {
         let read = || unless_damaged(self.inventory()).map(Option::unwrap_or_default);
         let (inventory, stored) = (read()?, self.stored_snapshots()?);
-        let lost = inventory.lost(&stored, &self.storage.list("removed", "")?);
+        let lost = inventory.lost(&stored, &self.storage.list("removed")?);
         // Read the list again: a commit may have replaced an ignored list and removed the old clock
         // file.
         Ok(&lost & &read()?.snapshots)
@@ -80,7 +80,7 @@ impl Repository {
 
     /// Snapshots that have a file, readable or not.
     pub(crate) fn stored_snapshots(&self) -> Result<BTreeSet<SnapshotId>, BackupError> {
-        let files = self.storage.list("snapshots", "")?;
+        let files = self.storage.list("snapshots")?;
         let ids = files.iter().filter_map(|file| file.name.parse().ok());
         Ok(ids.collect())
     }
@@ -104,7 +104,7 @@ impl Repository {
             return Ok(());
         };
         let needed = &inventory.snapshots - &self.stored_snapshots()?;
-        for file in self.storage.list("removed", "")? {
+        for file in self.storage.list("removed")? {
             if now_ms - file.modified_ms > REMOVAL_AFTER_MS
                 && let Some(id) = pruned_snapshot(&file).filter(|id| !needed.contains(id))
             {
@@ -124,7 +124,7 @@ impl WriterState {
         let (repository, storage) = (&self.repository, &self.repository.storage);
         let mut inventory = unless_damaged(repository.inventory())?.unwrap_or_default();
         let stored = repository.stored_snapshots()?;
-        let removed = storage.list("removed", "")?;
+        let removed = storage.list("removed")?;
         inventory.snapshots = &inventory.lost(&stored, &removed) | &stored;
         inventory.newest = newest.or(inventory.newest);
         for name in [FORMAT_COPY_FILE, LOG_BEGIN_FILE, LOG_END_FILE] {

@@ -58,7 +58,7 @@ impl WriterState {
 impl Repository {
     /// Snapshots that omit values, which may have been pruned since.
     pub(crate) fn incomplete_snapshots(&self) -> Result<HashSet<SnapshotId>, BackupError> {
-        let files = self.storage.list("removed", "")?;
+        let files = self.storage.list("removed")?;
         Ok(files.iter().filter_map(snapshot_of).collect())
     }
 
@@ -99,7 +99,7 @@ impl Repository {
     /// Removes the lists that have no snapshot. A recent one may precede a commit.
     pub(crate) fn prune_omissions(&self, now_ms: i64) -> Result<(), BackupError> {
         let stored = self.stored_snapshots()?;
-        for file in self.storage.list("removed", "")? {
+        for file in self.storage.list("removed")? {
             if now_ms - file.modified_ms > REMOVAL_AFTER_MS
                 && let Some(id) = snapshot_of(&file).filter(|id| !stored.contains(id))
             {

@@ -184,13 +184,13 @@ impl Pruning<'_> {
             match repository.pack_uses(snapshot) {
                 Ok(uses) => needed.extend(uses.packs.iter().map(|(pack, _)| *pack)),
                 Err(error) if error.is_damage() => {
-                    let files = repository.storage.list("snapshots", "")?;
+                    let files = repository.storage.list("snapshots")?;
                     let name = snapshot.id.to_string();
                     let file = files.iter().find(|file| file.name == name).ok_or(error)?;
                     // Allow an extra day, because files in a copied repository carry the time of
                     // the copy.
                     let until_ms = file.modified_ms + REMOVAL_AFTER_MS;
-                    let packs = repository.storage.list("packs", "")?;
+                    let packs = repository.storage.list("packs")?;
                     let older = packs.iter().filter(|pack| pack.modified_ms <= until_ms);
                     needed.extend(older.filter_map(|pack| PackId::parse(&pack.name)));
                 }
@@ -257,7 +257,7 @@ impl Pruning<'_> {
         let mut kept: HashSet<String> =
             kept.iter().map(|snapshot| PackUses::file(&snapshot.uses)).collect();
         kept.extend(newest.map(|newest| PackOwners::file(&newest.uses)));
-        for file in self.writer.repository.storage.list("uses", "")? {
+        for file in self.writer.repository.storage.list("uses")? {
             let name = format!("uses/{}", file.name);
             // A recent list may belong to a snapshot that is being committed.
             let old = marks.now_ms - file.modified_ms > REMOVAL_AFTER_MS;
@@ -274,7 +274,7 @@ impl Pruning<'_> {
         let mut indexed = self.writer.repository.file_lengths("indexes")?;
         indexed.extend(self.writer.repository.file_lengths("index-copies")?);
         let mut left = HashSet::new();
-        for file in storage.list("packs", "")? {
+        for file in storage.list("packs")? {
             let Some(pack) = PackId::parse(&file.name) else {
                 continue;
             };

@@ -36,7 +36,7 @@ pub(crate) struct Marks {
 /// Reads the removal marks.
 pub(crate) fn marks(repository: &Repository) -> Result<Marks, BackupError> {
     let is_full = is_full(repository.storage.write(CLOCK, Bytes::new()))?;
-    let mut files = repository.storage.list("removed", "")?;
+    let mut files = repository.storage.list("removed")?;
     // A disk may have been verified on another machine, whose clock is ahead.
     files.retain(|file| !file.name.starts_with(verification_mark::PREFIX));
     // On a full disk this is the time of an earlier run, so ages are never overestimated.
@@ -72,7 +72,7 @@ pub(crate) fn usable_packs(repository: &Repository) -> Result<HashSet<PackId>, B
 
 /// Packs that a new backup must not reference.
 pub(crate) fn marked_packs(repository: &Repository) -> Result<HashSet<PackId>, BackupError> {
-    let files = repository.storage.list("removed", "")?;
+    let files = repository.storage.list("removed")?;
     Ok(files.iter().filter_map(|file| PackId::parse(&file.name)).collect())
 }
 

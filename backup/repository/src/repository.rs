@@ -91,7 +91,7 @@ impl Repository {
         format: Format,
         text: String,
     ) -> Result<Repository, BackupError> {
-        let (prepared, snapshots) = (storage.prepare(&FOLDERS), storage.list("snapshots", ""));
+        let (prepared, snapshots) = (storage.prepare(&FOLDERS), storage.list("snapshots"));
         // Existing snapshots are signed with the repository id in the lost file, and would never
         // verify again.
         if snapshots.as_ref().is_ok_and(|files| !files.is_empty()) {
@@ -168,7 +168,7 @@ impl Repository {
 
     /// Lengths of the files in `packs` or in `indexes`. A pack is written before its index, so list the indexes first.
     pub(crate) fn file_lengths(&self, folder: &str) -> Result<HashMap<PackId, u64>, BackupError> {
-        let files = self.storage.list(folder, "")?;
+        let files = self.storage.list(folder)?;
         let named = files.iter().filter_map(|file| Some((PackId::parse(&file.name)?, file.bytes)));
         Ok(named.collect())
     }
@@ -268,7 +268,7 @@ impl Repository {
         read: &HashMap<SnapshotId, SnapshotSummary>,
     ) -> Result<SnapshotListing, BackupError> {
         let (mut snapshots, mut damaged) = (Vec::new(), Vec::new());
-        for file in self.storage.list("snapshots", "")? {
+        for file in self.storage.list("snapshots")? {
             let Ok(id) = file.name.parse::<SnapshotId>() else {
                 continue;
             };
@@ -289,7 +289,7 @@ impl Repository {
 
     /// Lists the files of a group's log.
     pub(crate) fn log(&self, group: u32) -> Result<GroupLog, BackupError> {
-        let stored = self.storage.list(&archive::folder(group), "")?;
+        let stored = self.storage.list(&archive::folder(group))?;
         Ok(GroupLog::new(&stored))
     }
 

@@ -27,7 +27,7 @@ pub(crate) fn replace(repository: &Repository, time_ms: i64) -> Result<(), Backu
 }
 
 fn read(repository: &Repository) -> Result<Vec<i64>, BackupError> {
-    let files = repository.storage.list("removed", "")?;
+    let files = repository.storage.list("removed")?;
     let times = files.iter().filter_map(|file| file.name.strip_prefix(PREFIX)?.parse().ok());
     Ok(times.collect())
 }

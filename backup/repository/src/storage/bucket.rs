@@ -304,14 +304,8 @@ impl Storage for BucketStorage {
         self.wait(name, put).map(drop)
     }
 
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError> {
-        let prefix = self.path(folder);
-        let objects = if after.is_empty() {
-            self.store.list(Some(&prefix))
-        } else {
-            let after = self.path(&format!("{folder}/{after}"));
-            self.store.list_with_offset(Some(&prefix), &after)
-        };
+    fn list(&self, folder: &str) -> Result<Vec<StoredFile>, BackupError> {
+        let objects = self.store.list(Some(&self.path(folder)));
         let objects: Vec<ObjectMeta> = self.wait(folder, objects.try_collect())?;
         let files = objects.into_iter().filter_map(BucketStorage::stored_file);
         let mut files: Vec<StoredFile> = files.collect();

@@ -180,7 +180,7 @@ impl Storage for FolderStorage {
         self.write_whole(name, &content).map_err(|error| self.explain(name, error))
     }
 
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError> {
+    fn list(&self, folder: &str) -> Result<Vec<StoredFile>, BackupError> {
         let list = || {
             let mut files = Vec::new();
             for entry in self.entries(&self.root.join(folder))? {
@@ -188,7 +188,7 @@ impl Storage for FolderStorage {
                 let Ok(name) = entry.file_name().into_string() else {
                     continue;
                 };
-                if name.starts_with('.') || name.as_str() <= after {
+                if name.starts_with('.') {
                     continue;
                 }
                 match entry.metadata() {
@@ -346,6 +346,6 @@ mod tests {
                 });
             }
         });
-        assert_eq!(nodes[0].1.list("packs", "").unwrap().len(), 20);
+        assert_eq!(nodes[0].1.list("packs").unwrap().len(), 20);
     }
 }

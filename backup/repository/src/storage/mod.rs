@@ -41,8 +41,8 @@ pub(crate) trait Storage: Send + Sync {
     /// Atomically creates or replaces a file. The file is durable when this returns.
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError>;
 
-    /// Lists the files in `folder` whose names sort after `after`, in name order.
-    fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError>;
+    /// Lists the files in `folder`, in name order.
+    fn list(&self, folder: &str) -> Result<Vec<StoredFile>, BackupError>;
 
     /// Lists the subdirectories of `folder`.
     fn list_folders(&self, folder: &str) -> Result<Vec<String>, BackupError>;
