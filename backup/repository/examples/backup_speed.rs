@@ -91,7 +91,7 @@ fn back_up(writer: &BackupWriter, messages: &[Message]) {
         group.large_value(&message.key, &mut || Ok(message.body.clone())).unwrap();
     }
     let manifest = group.finish().unwrap();
-    writer.commit(vec![manifest], SnapshotFacts::default()).unwrap();
+    writer.commit(vec![manifest], SnapshotFacts::default(), &[]).unwrap();
 }
 
 fn name(number: usize) -> String {

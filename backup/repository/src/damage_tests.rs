@@ -336,7 +336,7 @@ fn records_that_are_stored_twice_outlive_any_one_pack() {
         group.store_records_twice();
         state.write(&mut group).unwrap();
         let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
-        writer.commit(vec![group.finish().unwrap()], facts).unwrap()
+        writer.commit(vec![group.finish().unwrap()], facts, &[]).unwrap()
     };
     let packs = || files(&site.folder().join("packs"));
     back_up(1);
@@ -360,7 +360,7 @@ fn a_commit_refuses_a_pack_that_was_found_damaged_meanwhile() {
     state.write(&mut group).unwrap();
     flip(&files(&site.folder().join("packs"))[0], 8 * 5_000);
     verify(&site);
-    let committed = writer.commit(vec![group.finish().unwrap()], SnapshotFacts::default());
+    let committed = writer.commit(vec![group.finish().unwrap()], SnapshotFacts::default(), &[]);
     assert!(matches!(committed, Err(BackupError::TooSlow)), "{committed:?}");
 }
 
@@ -533,7 +533,7 @@ fn a_pack_that_is_mostly_unused_by_bytes_is_freed() {
             group.large_value(b"large", &mut || Ok(vec![0; 1 << 20])).unwrap();
         }
         let facts = SnapshotFacts { time_ms: day * DAY_MS, ..SnapshotFacts::default() };
-        writer.commit(vec![group.finish().unwrap()], facts).unwrap();
+        writer.commit(vec![group.finish().unwrap()], facts, &[]).unwrap();
         writer.prune(&KEEP_NEWEST, day * DAY_MS).unwrap();
         site.age_files(DAY_MS);
     }

@@ -32,7 +32,7 @@ struct OmissionList(BTreeSet<OmittedValue>);
 mailrook_kv::wire_format!(OmissionList, "list of omitted values");
 
 impl BackupWriter {
-    /// Identifies a large value for [`BackupWriter::commit_omitting`].
+    /// Identifies a large value for [`BackupWriter::commit`].
     pub fn omitted_value(&self, group: u32, key: &[u8]) -> OmittedValue {
         // Ed25519 is deterministic (RFC 8032 §8.2). Object ids would change with the backup key.
         let signed = self.shared.sign(&format!("{PREFIX}{group}"), key.to_vec());
@@ -147,7 +147,7 @@ mod tests {
         State::random(1, 3).write(&mut group).unwrap();
         let facts = SnapshotFacts { time_ms: day * DAY_MS, ..SnapshotFacts::default() };
         let omitted = Vec::from_iter(omitted.iter().map(|key| writer.omitted_value(1, &[*key])));
-        writer.commit_omitting(vec![group.finish().unwrap()], facts, &omitted).unwrap()
+        writer.commit(vec![group.finish().unwrap()], facts, &omitted).unwrap()
     }
 
     #[test]

@@ -565,27 +565,6 @@ impl GroupReader {
         Ok(runs)
     }
 
-    /// Reads a large value.
-    pub fn large_value(&self, key: &[u8]) -> Result<Vec<u8>, BackupError> {
-        let mut values = self.large_values(&[key])?;
-        Ok(values.pop().unwrap_or_default())
-    }
-
-    /// Reads several large values with few requests, and returns them in the order of `keys`.
-    ///
-    /// # Errors
-    /// Fails if a value is missing or unreadable.
-    pub fn large_values(&self, keys: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
-        let found = keys.iter().zip(self.stored_values(keys)?);
-        let found = found.map(|(key, value)| {
-            value.ok_or_else(|| {
-                let name = format!("the value of {}", hex::encode(key));
-                self.objects.repository.missing(&name)
-            })
-        });
-        found.collect()
-    }
-
     /// Reads several large values with few requests, and returns them in the order of `keys`. A
     /// value that is not stored is `None`.
     pub fn stored_values(&self, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, BackupError> {

@@ -62,7 +62,7 @@ mod tests {
         let mut group = writer.begin_group(1, position).unwrap();
         State::random(1, 10).write(&mut group).unwrap();
         let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
-        writer.commit(vec![group.finish().unwrap()], facts).unwrap()
+        writer.commit(vec![group.finish().unwrap()], facts, &[]).unwrap()
     }
 
     fn problems(writer: &BackupWriter) -> Vec<String> {

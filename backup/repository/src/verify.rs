@@ -13,16 +13,14 @@ use mailrook_pacing::BytePacer;
 use parking_lot::Mutex;
 
 use crate::{
-    BackupError, BackupReader, BackupWriter, SnapshotSummary,
+    BackupError, BackupWriter, SnapshotSummary,
     archive::{self, GroupLog, LOG_BEGIN_FILE, LOG_END_FILE},
     damage::{DamageMark, DamageMarks},
     format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
     inventory::LATEST_FILE,
     omissions::omission_text,
     pack::{PackId, PackIndex},
-    parallel,
-    rate::new_pacer,
-    recovery_count,
+    parallel, recovery_count,
     recovery_points::position_in,
     repository::Repository,
     sequence,
@@ -77,17 +75,6 @@ impl BackupWriter {
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Verified, BackupError> {
         verify(&self.shared.repository, depth, &self.shared.rate, progress)
-    }
-}
-
-impl BackupReader {
-    /// Checks the repository, as [`BackupWriter::verify`] does.
-    pub fn verify(
-        &self,
-        depth: VerifyDepth,
-        progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<Verified, BackupError> {
-        verify(self.repository(), depth, &new_pacer(), progress)
     }
 }
 

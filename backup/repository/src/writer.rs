@@ -259,17 +259,9 @@ impl BackupWriter {
     }
 
     /// Commits a snapshot of `groups`, which may have been written by any nodes. The snapshot
-    /// becomes visible only once it is committed.
+    /// becomes visible only once it is committed. `omitted` lists the large values that its records
+    /// refer to, but that could not be read.
     pub fn commit(
-        &self,
-        groups: Vec<GroupManifest>,
-        facts: SnapshotFacts,
-    ) -> Result<SnapshotId, BackupError> {
-        self.commit_omitting(groups, facts, &[])
-    }
-
-    /// Commits a snapshot whose records refer to large values that could not be read.
-    pub fn commit_omitting(
         &self,
         groups: Vec<GroupManifest>,
         facts: SnapshotFacts,

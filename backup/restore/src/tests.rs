@@ -243,7 +243,7 @@ fn store_snapshot(cluster: &TestCluster, writer: &BackupWriter, time_ms: i64) {
         manifests.push(part.finish().unwrap());
     }
     let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
-    writer.commit(manifests, facts).unwrap();
+    writer.commit(manifests, facts, &[]).unwrap();
 }
 
 #[test]

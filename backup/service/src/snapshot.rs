@@ -238,7 +238,7 @@ impl SnapshotMaker<'_> {
                 program: env!("CARGO_PKG_VERSION").to_owned(),
                 private: Vec::new(),
             };
-            let id = writer.commit_omitting(manifests, facts, &omissions.values)?;
+            let id = writer.commit(manifests, facts, &omissions.values)?;
             Ok::<_, TaskError>((id, writer.repository()))
         });
         let (id, repository) = committed.await??;

@@ -242,7 +242,7 @@ fn an_old_backup_keeps_the_log_up_to_its_own_time() {
             writer.archive(1, &entries).unwrap();
         }
         let facts = SnapshotFacts { time_ms: index as i64 + 15, ..SnapshotFacts::default() };
-        writer.commit(vec![group], facts).unwrap();
+        writer.commit(vec![group], facts, &[]).unwrap();
     }
     let keep = Retention { all_days: 1, daily: 4, weekly: 0, monthly: 0 };
     let pruned = writer.prune(&keep, 6 * DAY_MS + 50).unwrap();

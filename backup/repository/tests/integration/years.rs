@@ -24,7 +24,7 @@ fn back_up(writer: &BackupWriter, state: &State, day: i64, log_days: i64) -> Sna
     state.write(&mut group).unwrap();
     let group = group.finish().unwrap();
     let facts = SnapshotFacts { time_ms: position.time_ms, ..SnapshotFacts::default() };
-    let id = writer.commit(vec![group], facts).unwrap();
+    let id = writer.commit(vec![group], facts, &[]).unwrap();
     let entry = |number: i64| ArchivedEntry {
         index: position.index + number as u64,
         term: 1,

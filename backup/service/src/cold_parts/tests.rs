@@ -145,13 +145,13 @@ impl Repository {
         let omitted = write_group(&state, &mut group, SHARD, &cold, &|_| Ok(()), &mut |_| None)?;
         assert_eq!(omitted.len(), 0);
         let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
-        let id = writer.commit(vec![group.finish()?], facts)?;
+        let id = writer.commit(vec![group.finish()?], facts, &[])?;
         let reader = BackupReader::open(&target, &self.identity)?;
         let stored = reader.group(&id, SHARD.0)?;
         // Each part has one chunk.
         assert_eq!(stored.summary().large_values, 2 * shard.parts.len() as u64);
         for (key, value) in &shard.parts {
-            assert_eq!(stored.large_value(key)?, *value);
+            assert_eq!(stored.stored_values(&[key])?, [Some(value.clone())]);
         }
         Ok(())
     }

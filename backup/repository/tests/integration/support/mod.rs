@@ -91,7 +91,7 @@ impl Site {
         }
         let facts =
             SnapshotFacts { time_ms, program: "1.2.3".to_owned(), private: b"private".to_vec() };
-        writer.commit(manifests, facts)
+        writer.commit(manifests, facts, &[])
     }
 
     /// Bytes of all packs.
@@ -231,9 +231,10 @@ impl State {
         group.records(KeySpace::Body, all, &mut visit)?;
         for some in keys.chunks(500) {
             let some: Vec<&[u8]> = some.iter().map(Vec::as_slice).collect();
-            let values = group.large_values(&some)?;
-            for (key, value) in some.iter().zip(values) {
-                state.values.insert(key.to_vec(), value);
+            for (key, value) in some.iter().zip(group.stored_values(&some)?) {
+                let missing =
+                    || BackupError::Missing { target: "test".to_owned(), name: format!("{key:?}") };
+                state.values.insert(key.to_vec(), value.ok_or_else(missing)?);
             }
         }
         Ok(state)

@@ -42,7 +42,7 @@ impl Synthetic {
         assert_eq!(read_objects, self.objects_per_pack);
         for time_ms in [DAY_MS, 2 * DAY_MS] {
             let facts = SnapshotFacts { time_ms, ..SnapshotFacts::default() };
-            writer.commit(vec![manifest.clone()], facts).unwrap();
+            writer.commit(vec![manifest.clone()], facts, &[]).unwrap();
         }
     }
 
@@ -70,7 +70,8 @@ impl Synthetic {
             let keys: Vec<[u8; 8]> = objects.take(SAMPLE).map(u64::to_be_bytes).collect();
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
             let expected: Vec<u8> = keys.iter().map(|key| key[7]).collect();
-            assert_eq!(group.large_values(&keys).unwrap().concat(), expected);
+            let values = group.stored_values(&keys).unwrap().into_iter();
+            assert_eq!(Vec::from_iter(values.flat_map(Option::unwrap)), expected);
             packs += 1;
             ControlFlow::Continue(())
         };
