@@ -6,6 +6,7 @@
 use std::{fmt, ops::Range};
 
 use bytes::Bytes;
+use hex::FromHex;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -32,9 +33,7 @@ pub(crate) struct PackId(pub(crate) [u8; 16]);
 impl PackId {
     /// Parses the name of a pack file.
     pub(crate) fn parse(name: &str) -> Option<PackId> {
-        let mut id = [0; 16];
-        hex::decode_to_slice(name, &mut id).ok()?;
-        Some(PackId(id))
+        FromHex::from_hex(name).ok().map(PackId)
     }
 
     /// Name of the pack file.

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use chrono::{DateTime, Datelike, Timelike};
+use chrono::DateTime;
 use serde::{Deserialize, Serialize};
 
 use crate::{BackupError, pack::PackId, records::RecordRoot};
@@ -94,15 +94,7 @@ impl SnapshotId {
     fn new(time_ms: i64, file: &[u8]) -> SnapshotId {
         let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
         let digest = hex::encode(&blake3::hash(file).as_bytes()[..DIGEST_HEX / 2]);
-        SnapshotId(format!(
-            "{:04}{:02}{:02}T{:02}{:02}{:02}Z-{digest}",
-            time.year(),
-            time.month(),
-            time.day(),
-            time.hour(),
-            time.minute(),
-            time.second()
-        ))
+        SnapshotId(format!("{}-{digest}", time.format("%Y%m%dT%H%M%SZ")))
     }
 
     /// Name of the snapshot file.
