@@ -65,6 +65,11 @@ impl LogFile {
         let GroupPosition { index, term, time_ms } = self.last;
         format!("{:020}-{index:020}-{term:010}-{:015}", self.first, time_ms.max(0))
     }
+
+    /// File name within the repository.
+    pub(crate) fn path(&self, group: u32) -> String {
+        format!("{}/{}", folder(group), self.name())
+    }
 }
 
 /// Name of the file that stores the [`LogBegin`].

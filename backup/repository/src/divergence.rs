@@ -78,7 +78,8 @@ impl Repository {
         self.marked_times(ABANDONED_PREFIX)
     }
 
-    fn marked_times(&self, prefix: &str) -> Result<Vec<i64>, BackupError> {
+    /// Lists the times in the names of the marks that begin with `prefix`.
+    pub(crate) fn marked_times(&self, prefix: &str) -> Result<Vec<i64>, BackupError> {
         let files = self.storage.list("removed")?;
         let ends =
             files.iter().filter_map(|file| file.name.strip_prefix(prefix)?.parse::<i64>().ok());

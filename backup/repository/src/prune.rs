@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::{
     BackupError, BackupWriter, GroupPosition, Retention, SnapshotId, SnapshotSummary,
-    archive::{self, GroupLog, LOG_BEGIN_FILE, LogBegin},
+    archive::{GroupLog, LOG_BEGIN_FILE, LogBegin},
     damage::{DamageMark, DamageMarks},
     latest::unless_damaged,
     pack::PackId,
@@ -346,7 +346,7 @@ impl Pruning<'_> {
             };
             let unneeded = log.files().iter().zip(needed).filter(|(_, needed)| !needed);
             for ((file, bytes), _) in unneeded {
-                self.remove(&format!("{}/{}", archive::folder(group), file.name()))?;
+                self.remove(&file.path(group))?;
                 self.pruned.bytes += bytes;
             }
         }

@@ -262,7 +262,7 @@ impl BackupReader {
         let History { log, .. } = self.history(group, &log, &snapshots, position, until_ms)?;
         let lacks_entries = |part: &LogPart| {
             let reason = "it lacks log entries in the range given by its name";
-            self.repository().damaged(&log_file(group, part.file), reason)
+            self.repository().damaged(&part.file.path(group), reason)
         };
         let parts = log.parts(position, until_ms);
         let (mut parts, mut at_once) = (&parts[..], 1);
@@ -416,7 +416,7 @@ impl BackupReader {
     }
 
     fn read_log_file(&self, group: u32, file: LogFile) -> Result<Vec<ArchivedEntry>, BackupError> {
-        let (repository, name) = (self.repository(), log_file(group, file));
+        let (repository, name) = (self.repository(), file.path(group));
         let sealed = repository.read_signed(&name)?;
         let entries = age::decrypt(&self.objects.identity, &sealed)
             .map_err(|error| repository.undecryptable(&name, &self.objects.identity, error))?;
@@ -427,10 +427,6 @@ impl BackupReader {
 
 fn open_repository(target: &BackupTarget) -> Result<Repository, BackupError> {
     Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)
-}
-
-fn log_file(group: u32, file: LogFile) -> String {
-    format!("{}/{}", archive::folder(group), file.name())
 }
 
 /// Number of log file parts to read in the next batch: at most `files`, and at most

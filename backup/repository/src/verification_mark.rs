@@ -13,7 +13,7 @@ pub(crate) const PREFIX: &str = "verified.";
 impl BackupWriter {
     /// Time of the last recorded verification up to `now_ms`, in Unix milliseconds.
     pub fn last_verification(&self, now_ms: i64) -> Result<Option<i64>, BackupError> {
-        let times = read(&self.shared.repository)?.into_iter();
+        let times = self.shared.repository.marked_times(PREFIX)?.into_iter();
         Ok(times.filter(|time_ms| *time_ms <= now_ms).max())
     }
 }
@@ -21,13 +21,7 @@ impl BackupWriter {
 /// Writes a mark, and removes the previous ones.
 pub(crate) fn replace(repository: &Repository, time_ms: i64) -> Result<(), BackupError> {
     let name = |time_ms: i64| format!("removed/{PREFIX}{time_ms}");
-    let mut previous = read(repository)?.into_iter().filter(|old| *old != time_ms);
+    let mut previous = repository.marked_times(PREFIX)?.into_iter().filter(|old| *old != time_ms);
     repository.storage.write(&name(time_ms), Bytes::new())?;
     previous.try_for_each(|old| repository.storage.remove(&name(old)))
-}
-
-fn read(repository: &Repository) -> Result<Vec<i64>, BackupError> {
-    let files = repository.storage.list("removed")?;
-    let times = files.iter().filter_map(|file| file.name.strip_prefix(PREFIX)?.parse().ok());
-    Ok(times.collect())
 }

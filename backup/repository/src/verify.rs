@@ -403,7 +403,7 @@ impl Verification<'_> {
         let newest = self.snapshots.last().map(|one| position_in(one, group));
         parallel::for_each(LOG_READERS, log.files(), |(file, bytes)| {
             self.rate.admit_blocking(*bytes);
-            let name = format!("{}/{}", archive::folder(group), file.name());
+            let name = file.path(group);
             let affected_ms = match newest.is_some_and(|newest| !file.last.is_after(newest)) {
                 true => file.last.time_ms,
                 false => PRESENT_MS,

@@ -104,8 +104,7 @@ impl BackupWriter {
             Err(BackupError::NoRepository { .. }) => {
                 let mut format = Format::new(secrets)?;
                 format.add_keys(recipients, &secrets.object_names(recipients));
-                let text = format.to_text(secrets);
-                Repository::create(storage, target, format, text)?
+                Repository::create(storage, target, format.to_text(secrets))?
             }
             repository => repository?,
         };
@@ -207,7 +206,7 @@ impl BackupWriter {
         let Some(file) = LogFile::of(entries) else {
             return Ok(());
         };
-        let name = format!("{}/{}", archive::folder(group), file.name());
+        let name = file.path(group);
         let sealed = age::encrypt(&self.shared.recipients, &archive::encode(entries));
         self.shared.rate.admit_blocking(sealed.len() as u64);
         self.shared.write_signed(&name, sealed)
