@@ -56,87 +56,69 @@ impl LocalAccount {
     }
 
     async fn execute_unboxed(&self, request: Request) -> Result<Response, MailError> {
-        let change = match request {
-            Request::Fence => return self.fence().await.map(Response::Fence),
-            Request::Folders => return self.folders().await.map(Response::Folders),
-            Request::Layout => return self.layout().await.map(Response::Layout),
-            Request::Uids(id) => return self.uids(id).await.map(Response::Uids),
-            Request::Index(id, uids) => return self.index(id, uids).await.map(Response::Index),
-            Request::Read(id, uids) => return self.read(id, uids).await.map(Response::Messages),
-            Request::Origins(id, origins) => {
-                return self.origins(id, &origins).await.map(Response::Origins);
-            }
-            Request::Uidls(id, after) => return self.uidls(id, after).await.map(Response::Uidls),
-            Request::Acl(id) => return self.acl(id).await.map(Response::Acl),
-            Request::Shares(id) => return self.shares(id).await.map(Response::Shares),
-            Request::Recreate(name, acl) => {
-                return self.recreate(&name, acl).await.map(Response::Recreated);
-            }
-            Request::Identify(user) => return self.identify(&user).await.map(Response::Identity),
-            Request::Locate(users) => return self.locate(users).await.map(Response::Located),
-            Request::Contacts(since) => return self.contacts(since).await.map(Response::Contacts),
-            Request::SetAcl(id, entries) => {
-                return self.set_acl(id, entries).await.map(Response::SkippedGrantees);
-            }
+        let done = |()| Response::Done;
+        Ok(match request {
+            Request::Fence => Response::Fence(self.fence().await?),
+            Request::Folders => Response::Folders(self.folders().await?),
+            Request::Layout => Response::Layout(self.layout().await?),
+            Request::Uids(id) => Response::Uids(self.uids(id).await?),
+            Request::Index(id, uids) => Response::Index(self.index(id, uids).await?),
+            Request::Read(id, uids) => Response::Messages(self.read(id, uids).await?),
+            Request::Origins(id, origins) => Response::Origins(self.origins(id, &origins).await?),
+            Request::Uidls(id, after) => Response::Uidls(self.uidls(id, after).await?),
+            Request::Acl(id) => Response::Acl(self.acl(id).await?),
+            Request::Shares(id) => Response::Shares(self.shares(id).await?),
+            Request::Recreate(name, acl) => Response::Recreated(self.recreate(&name, acl).await?),
+            Request::Identify(user) => Response::Identity(self.identify(&user).await?),
+            Request::Locate(users) => Response::Located(self.locate(users).await?),
+            Request::Contacts(since) => Response::Contacts(self.contacts(since).await?),
+            Request::SetAcl(id, acl) => Response::SkippedGrantees(self.set_acl(id, acl).await?),
             Request::Add(folder, messages) => {
-                return self
-                    .add(Destination::Folder(folder), messages, None)
-                    .await
-                    .map(Response::Added);
+                Response::Added(self.add(Destination::Folder(folder), messages, None).await?)
             }
-            Request::AddStored(to, messages) => {
-                return self.add(to, messages, None).await.map(Response::Added);
-            }
+            Request::AddStored(to, stored) => Response::Added(self.add(to, stored, None).await?),
             Request::Copies(id, first) => {
-                return self
-                    .copies(id, first)
-                    .await
-                    .map(|(page, next)| Response::Copies(page, next));
+                let (page, next) = self.copies(id, first).await?;
+                Response::Copies(page, next)
             }
             Request::Usage => {
-                let usage = self.store().quota(self.id).await?;
-                return usage.map(Response::Usage).ok_or(MailError::NoSuchAccount);
+                Response::Usage(self.store().quota(self.id).await?.ok_or(MailError::NoSuchAccount)?)
             }
             Request::OpenPipeline | Request::AddPipelined(..) => {
                 return Err(MailError::Refused("only the admin API has pipelines".to_owned()));
             }
             Request::SetFlags(id, flags) => {
-                return self.set_flags(id, flags).await.map(Response::DroppedKeywords);
+                Response::DroppedKeywords(self.set_flags(id, flags).await?)
             }
-            Request::Expunge(id, uids) => {
-                return self.expunge(id, &uids).await.map(|()| Response::Done);
-            }
-            Request::SetUidls(id, uidls) => {
-                return self.set_uidls(id, &uidls).await.map(|()| Response::Done);
-            }
+            Request::Expunge(id, uids) => done(self.expunge(id, &uids).await?),
+            Request::SetUidls(id, uidls) => done(self.set_uidls(id, &uidls).await?),
             Request::Open(name, special_use, numbers) => {
                 self.prevent_inheritance(&name).await?;
                 let open = adoption_change::open_mailbox(name.clone(), special_use, numbers);
                 let opened = self.change(open).await?;
-                return Ok(Response::Opened(OpenedFolder {
-                    folder: Folder::new(name, opened.special_use, &opened.status),
-                    keeps_uids: opened.keeps_uids,
-                }));
+                let folder = Folder::new(name, opened.special_use, &opened.status);
+                Response::Opened(OpenedFolder { folder, keeps_uids: opened.keeps_uids })
             }
             Request::Delete(folder) => {
-                let delete = adoption_change::delete_mailbox(folder.name, folder.id);
-                return match self.change(delete).await {
-                    Ok(()) | Err(MailError::NoSuchFolder) => Ok(Response::Done),
-                    Err(error) => Err(error),
-                };
+                match self.change(adoption_change::delete_mailbox(folder.name, folder.id)).await {
+                    Ok(()) | Err(MailError::NoSuchFolder) => Response::Done,
+                    Err(error) => return Err(error),
+                }
             }
-            Request::Finish(id) => adoption_change::finish_mailbox(id),
-            Request::Reset(folder) => adoption_change::reset_mailbox(folder.name, folder.id),
-            Request::Rename(from, to) => adoption_change::rename_mailbox(from, to),
+            Request::Finish(id) => done(self.change(adoption_change::finish_mailbox(id)).await?),
+            Request::Reset(folder) => {
+                done(self.change(adoption_change::reset_mailbox(folder.name, folder.id)).await?)
+            }
+            Request::Rename(from, to) => {
+                done(self.change(adoption_change::rename_mailbox(from, to)).await?)
+            }
             Request::Subscribe(name, subscribed) => {
-                let names = Box::pin(self.subscriptions().prepare(&name, subscribed)).await?;
-                for name in names {
+                for name in Box::pin(self.subscriptions().prepare(&name, subscribed)).await? {
                     self.change(adoption_change::subscribe(name, subscribed)).await?;
                 }
-                return Ok(Response::Done);
+                Response::Done
             }
-        };
-        self.change(change).await.map(|()| Response::Done)
+        })
     }
 
     fn subscriptions(&self) -> SharedSubscriptions<'_> {
