@@ -25,9 +25,10 @@ use mailrook_kv::{
     ApplyError, KeySpace, KvError, KvWriteBatch, ScanDirection, StateMachine, StateView,
 };
 use mailrook_mailbox::{cold::RestoredShardStateMachine, mark_part_lost, visit_chunk_keys};
+use mailrook_recovery_state::skip_commands;
 use mailrook_store_api::{
     meta::{
-        AccountRecord, IDS_SKIPPED, MachineRecords, MetaCommand, MetaQueryCall, MetaStateMachine,
+        AccountRecord, MachineRecords, MetaCommand, MetaQueryCall, MetaStateMachine,
         SETTING_RESTORED_IN_PARTS, adopt_machines, answer_query, decode_log_command,
         forget_machines, meta_query,
     },
@@ -635,11 +636,9 @@ fn seal_shard(
     }
     let sealed = group.seal(|view, time_ms| {
         repair(view, time_ms).map_err(|error| KvError::Engine(error.to_string()))?;
-        for _ in 0..skips {
-            RestoredShardStateMachine.apply(view, time_ms, &ShardCommand::SkipNumbers.encode())?;
-        }
-        for hold in hold_commands(&list_jobs(view, time_ms)?, Timestamp(time_ms), has_reasons) {
-            RestoredShardStateMachine.apply(view, time_ms, &hold)?;
+        let holds = hold_commands(&list_jobs(view, time_ms)?, Timestamp(time_ms), has_reasons);
+        for command in skip_commands(group.shard(), skips).into_iter().chain(holds) {
+            RestoredShardStateMachine.apply(view, time_ms, &command)?;
         }
         Ok::<(), ApplyError>(())
     });
@@ -708,8 +707,7 @@ fn seal_directory(
     }
     groups.retain(|shard| *shard != ShardId::META);
     let sealed = meta.seal(|view, time_ms| {
-        let mut commands =
-            vec![MetaCommand::SkipIds { by: IDS_SKIPPED * u64::from(sealing.skips) }];
+        let mut commands = Vec::new();
         match &sealing.directory {
             DirectorySealing::InPlace => {}
             DirectorySealing::RunningCluster(machines) => {
@@ -730,8 +728,9 @@ fn seal_directory(
             }
             DirectorySealing::NewCluster => forget_machines(view)?,
         }
-        for command in commands.into_iter().chain(legal_holds) {
-            MetaStateMachine.apply(view, time_ms, &command.encode())?;
+        let encoded = commands.iter().chain(&legal_holds).map(MetaCommand::encode);
+        for command in skip_commands(ShardId::META, sealing.skips).into_iter().chain(encoded) {
+            MetaStateMachine.apply(view, time_ms, &command)?;
         }
         Ok::<(), ApplyError>(())
     });

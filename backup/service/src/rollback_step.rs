@@ -7,8 +7,7 @@ use mailrook_backup::{first_term, follows_rollback, timeline_of};
 use mailrook_cluster::Node;
 use mailrook_kv::{KvError, ReadView};
 use mailrook_mailbox::{ShardCommand, mailboxes_with_uids_since, serves_account, skip_count};
-use mailrook_recovery_state::ForkCandidate;
-use mailrook_store_api::meta::{IDS_SKIPPED, MetaCommand};
+use mailrook_recovery_state::{ForkCandidate, skip_commands};
 use mailrook_types::{AccountId, MailboxId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
@@ -71,18 +70,15 @@ impl RollbackStep {
                 let find = move || fork_candidates(&node, shard, applied, end_ms);
                 candidates = spawn_blocking(find).await??;
             }
-            RollbackStep::Skip { skips, .. } if is_meta => {
-                let by = IDS_SKIPPED * u64::from(skips);
-                let skip = MetaCommand::SkipIds { by }.encode();
-                group.propose(skip.into()).await?;
-            }
             RollbackStep::Skip { skips, since_ms } => {
                 // All at once: mail that came between two skips could get the other history's numbers.
-                let skip = |_| group.propose(ShardCommand::SkipNumbers.encode().into());
-                try_join_all((count..skips).map(skip)).await?;
-                let mailboxes = find_mailboxes(node, shard, since_ms).await?;
-                info!(%shard, mailboxes = mailboxes.len(), "skipped UIDs after a rollback; renewing UIDVALIDITY where needed");
-                unrenewed = renew(node, shard, mailboxes).await?;
+                let commands = skip_commands(shard, skips.saturating_sub(count)).into_iter();
+                try_join_all(commands.map(|skip| group.propose(skip.into()))).await?;
+                if !is_meta {
+                    let mailboxes = find_mailboxes(node, shard, since_ms).await?;
+                    info!(%shard, mailboxes = mailboxes.len(), "skipped UIDs after a rollback; renewing UIDVALIDITY where needed");
+                    unrenewed = renew(node, shard, mailboxes).await?;
+                }
             }
             RollbackStep::Find { accounts, since_ms } => {
                 unrenewed = find_mailboxes(node, shard, since_ms).await?;

@@ -3,10 +3,8 @@
 use bytes::Bytes;
 use mailrook_cluster::{NodeOpenError, SurvivingReplica, recovery_count, recovery_term};
 use mailrook_mailbox::{ShardStateMachine, mailboxes_with_new_uids};
-use mailrook_store_api::{
-    meta::{IDS_SKIPPED, MetaCommand},
-    shard::ShardCommand,
-};
+use mailrook_recovery_state::skip_commands;
+use mailrook_store_api::shard::ShardCommand;
 use mailrook_types::ShardId;
 
 use crate::{GroupDecision, GroupSource};
@@ -14,10 +12,7 @@ use crate::{GroupDecision, GroupSource};
 /// Returns the command with which a recovered group skips the UIDs and IDs that its lost entries may
 /// have assigned.
 pub(crate) fn first_commands(shard: ShardId) -> Vec<Vec<u8>> {
-    vec![match shard {
-        ShardId::META => MetaCommand::SkipIds { by: IDS_SKIPPED }.encode(),
-        _ => ShardCommand::SkipNumbers.encode(),
-    }]
+    skip_commands(shard, 1)
 }
 
 /// Returns the term that a group in `term` reaches after this many recoveries.

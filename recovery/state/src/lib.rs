@@ -10,6 +10,7 @@ mod fork;
 mod former_replicas;
 mod permissions;
 mod site_state;
+mod skips;
 mod staged_accounts;
 
 pub use deferral::{recipient_deferral, site_deferral, unknown_recipient_deferral};
@@ -17,4 +18,5 @@ pub use fork::{AbandonedHistory, Fork, ForkCandidate, unmark_clone};
 pub use former_replicas::{expect_replicas, forget_replicas, former_replicas};
 pub use permissions::Permissions;
 pub use site_state::{CloneMark, RepositoryCheck, SiteOrigin, SiteState, holds_mail, mark_clone};
+pub use skips::skip_commands;
 pub use staged_accounts::{defer_while_staged, prune_staged};
