@@ -26,7 +26,7 @@ use crate::{
     data_dir::{DataDir, io_error, make_dir, remove_all, rename, replace_file},
     log::RaftLogWrite,
     startup_check::log_group_id,
-    state::{GroupStateStore, OpenMode, StateStore},
+    state::{GroupStateStore, OpenMode, StateStore, StateStoreEngine},
 };
 
 const UNMERGED: &str = "unmerged";
@@ -85,6 +85,24 @@ impl QuorumRecovery {
         Ok(dir.has_unmerged_tables())
     }
 
+    /// Opens each group's unmerged tables, or else its replica's, with the whole log applied. The node
+    /// must never be a member again.
+    ///
+    /// # Errors
+    /// Fails for other causes than damage.
+    pub fn open_history(
+        &self,
+        machines: &StateMachineFactory,
+    ) -> Result<BTreeMap<ShardId, FormerTables>, NodeOpenError> {
+        let mut all = self.data_dir.dir.open_unmerged(&self.data_dir.state_engine)?;
+        for replica in self.surviving_replicas() {
+            let is_damaged = replica.apply_log(&*machines(replica.shard), u64::MAX).is_err();
+            let opened = replica.state.store().ok().map(|store| (store, replica.state.position()));
+            all.entry(replica.shard).or_insert(FormerTables { opened, is_damaged });
+        }
+        Ok(all)
+    }
+
     /// Applies the whole log of each replica that `is_given_up`, and drops it but for its tables.
     ///
     /// # Errors
@@ -140,19 +158,7 @@ impl Node {
     /// # Errors
     /// Fails for other causes than damage.
     pub fn open_former_tables(&self) -> Result<BTreeMap<ShardId, FormerTables>, NodeOpenError> {
-        let mut all = BTreeMap::new();
-        for (shard, path) in list(&self.inner.dir.root().join(UNMERGED)) {
-            let open = |mode| GroupStateStore::open(&self.inner.state_engine, &path, shard, mode);
-            let (state, is_damaged) = match open(OpenMode::Existing) {
-                Ok(state) => (Some(state), path.join(DAMAGED).exists()),
-                Err(NodeOpenError::Damaged { .. }) => (open(OpenMode::Damaged).ok(), true),
-                Err(error) if error.is_disk_error() => (None, true),
-                Err(error) => return Err(error),
-            };
-            let opened = state.and_then(|state| Some((state.store().ok()?, state.position())));
-            all.insert(shard, FormerTables { opened, is_damaged });
-        }
-        Ok(all)
+        self.inner.dir.open_unmerged(&self.inner.state_engine)
     }
 
     /// Marks a group's unmerged tables for the quarantine. The call blocks.
@@ -240,6 +246,25 @@ impl Node {
 impl DataDir {
     pub(super) fn has_unmerged_tables(&self) -> bool {
         self.root().join(UNMERGED).exists()
+    }
+
+    fn open_unmerged(
+        &self,
+        engine: &Arc<dyn StateStoreEngine>,
+    ) -> Result<BTreeMap<ShardId, FormerTables>, NodeOpenError> {
+        let mut all = BTreeMap::new();
+        for (shard, path) in list(&self.root().join(UNMERGED)) {
+            let open = |mode| GroupStateStore::open(engine, &path, shard, mode);
+            let (state, is_damaged) = match open(OpenMode::Existing) {
+                Ok(state) => (Some(state), path.join(DAMAGED).exists()),
+                Err(NodeOpenError::Damaged { .. }) => (open(OpenMode::Damaged).ok(), true),
+                Err(error) if error.is_disk_error() => (None, true),
+                Err(error) => return Err(error),
+            };
+            let opened = state.and_then(|state| Some((state.store().ok()?, state.position())));
+            all.insert(shard, FormerTables { opened, is_damaged });
+        }
+        Ok(all)
     }
 
     /// Has a new replica's catch-up start from the group's merged tables, if there are any.
