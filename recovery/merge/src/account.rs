@@ -19,12 +19,12 @@ use mailrook_restore::{
     revocations::{LiveAccess, REBIND_ADVICE, same_account},
     shares::{PastShares, past_grants},
 };
-use mailrook_restore_plan::{LiveMail, PRIVATE_FOLDER, Rules, first_new_id};
+use mailrook_restore_plan::{LiveMail, PRIVATE_FOLDER, Rules, first_id_since, first_new_id};
 use mailrook_store_api::{
     meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
     shard::MailboxInfo,
 };
-use mailrook_types::{AccountId, Address, Domain, MailboxId, MailboxName, MessageId};
+use mailrook_types::{AccountId, Address, Domain, MailboxId, MailboxName, MessageId, ShardId};
 
 use crate::{
     MergeReport,
@@ -46,6 +46,8 @@ pub(crate) struct AccountMerge<'a> {
     pub past: Directories<'a>,
     pub holds: &'a NewLegalHolds,
     pub access: &'a LiveAccess,
+    /// Highest ID of an account that the history and the site both have.
+    pub last_shared: Option<AccountId>,
     pub added_domains: HashSet<Domain>,
 }
 
@@ -59,8 +61,24 @@ pub(crate) struct AccountAtFork {
 impl<'a> AccountMerge<'a> {
     /// True if the site never had the account, or if nothing shows that it did.
     pub(crate) fn is_new(&self, record: &AccountRecord) -> Result<bool, RestoreError> {
-        let at_fork = self.past.at_fork.map(|of| same_account(of, record)).transpose()?.flatten();
-        Ok(at_fork.is_none() && !self.restore.live.has_original(record))
+        let is_old = match self.past.at_fork {
+            Some(at_fork) => same_account(at_fork, record)?.is_some(),
+            // IDs ascend, so the site has had every account before one that it still has.
+            None => {
+                Some(record.id) < self.last_shared
+                    || Some(record.created) < self.history.shared_before(ShardId::META)
+            }
+        };
+        Ok(!is_old && !self.restore.live.has_original(record))
+    }
+
+    /// Finds the ID below which the messages of a removed node are sure to have been the site's too.
+    fn first_unproven(&self, record: &AccountRecord, mail: &[&[PastMailbox]]) -> MessageId {
+        // The mail may have come from the shard on which the site has the account.
+        let home = self.access.accounts.get(&record.id).map_or(record.shard, |of| of.shard);
+        let before = self.history.shared_before(record.shard).min(self.history.shared_before(home));
+        let messages = mail.iter().copied().flatten().flat_map(|of| &of.messages);
+        first_id_since(messages.map(|of| (of.entry.message, of.entry.saved)), before)
     }
 
     /// Repeats the revocations of shares and forwarding, and returns the state at the fork if it is known.
@@ -94,7 +112,8 @@ impl<'a> AccountMerge<'a> {
                 return Ok(known);
             }
         }
-        if owner.is_some() && !self.history.forks.contains_key(&before.shard) {
+        let is_unknown = !self.history.forks.contains_key(&before.shard);
+        if owner.is_some() && is_unknown && self.history.removed_node.is_none() {
             report.notes.insert(UNKNOWN_SHARD.to_owned());
         }
         Ok(None)
@@ -151,9 +170,15 @@ impl<'a> AccountMerge<'a> {
             }
             // Whoever removed the account did not know of its new mail, or of its legal hold.
             let at_fork = at_fork.filter(|_| !self.holds.covers(record.id));
-            let first_new = at_fork.map_or(MessageId(0), |of| of.next_id);
-            let mut messages = at_end.contents()?.into_iter().flat_map(|of| of.messages);
+            let had = at_end.contents()?;
+            let first_new = at_fork.map_or(self.first_unproven(record, &[&had]), |of| of.next_id);
+            let mut messages = had.iter().flat_map(|of| &of.messages);
             match messages.any(|of| of.entry.message >= first_new) || self.holds.covers(record.id) {
+                true if self.history.removed_node.is_some() => {
+                    let what = format!("new mail of {}, which was removed", record.address);
+                    report.not_copied.insert(what);
+                    Ok(())
+                }
                 true => self.recreate((record, at_end), at_fork, true, report),
                 false => Ok(()),
             }
@@ -192,7 +217,8 @@ impl<'a> AccountMerge<'a> {
         let at_fork = at_fork.filter(|_| shares_ids || !is_original);
         // The shard alone may have lost a legal hold that the directory still has.
         let is_newly_held = self.holds.covers(record.id)
-            || state.retention()?.retention.has_legal_hold
+            || self.history.removed_node.is_none()
+                && state.retention()?.retention.has_legal_hold
                 && !at_fork.is_some_and(|of| of.has_legal_hold);
         let (exists, mut removed) = (!target.folders.is_empty(), state.removed_bodies()?);
         if exists && !placement.is_staged {
@@ -222,11 +248,14 @@ impl<'a> AccountMerge<'a> {
         let all = Vec::from_iter(
             had.iter().chain(&kept).flat_map(|of| &of.messages).map(PastMessage::copy),
         );
-        let first_new = if shares_ids {
+        let mut first_new = if shares_ids {
             first_new_id(&all, &live, recorded)
         } else {
             recorded.unwrap_or(MessageId(0))
         };
+        if shares_ids || !is_original && !self.is_new(record)? {
+            first_new = first_new.max(self.first_unproven(record, &[&had, &kept]));
+        }
         if !placement.is_staged && at_fork.is_some_and(|at_fork| at_fork.has_other_changes(&had)) {
             report.not_copied.insert(format!(
                 "flags, moves, deletions or renamed folders of {}",

@@ -69,6 +69,7 @@ impl BackupMerge<'_> {
             forks: forks.collect(),
             shared_until: Some(shared_until),
             has_changed: &|account| activity.has_changed(account),
+            removed_node: None,
         };
         let is_pending = || {
             let all = [server.histories()?.0, held(target)?].concat();

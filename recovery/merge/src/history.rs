@@ -46,6 +46,20 @@ pub(crate) struct History<'a> {
     pub shared_until: Option<Timestamp>,
     /// False if an account is sure to be as it was at the fork.
     pub has_changed: &'a dyn Fn(&AccountRecord) -> bool,
+    /// Present for a removed node, with the known log times before which the site has all of a group.
+    pub removed_node: Option<BTreeMap<ShardId, Timestamp>>,
+}
+
+impl History<'_> {
+    /// Log time before which the site has all of a removed node's group, if that is known.
+    pub(crate) fn shared_before(&self, shard: ShardId) -> Option<Timestamp> {
+        self.removed_node.as_ref()?.get(&shard).copied()
+    }
+
+    /// Log time of the directory's fork, or a lower bound.
+    fn fork_time(&self) -> Option<Timestamp> {
+        self.forks.get(&ShardId::META).map(|fork| fork.time).or(self.shared_before(ShardId::META))
+    }
 }
 
 /// Last state of a group that both histories share.
@@ -105,7 +119,7 @@ impl Merge<'_> {
         })?;
         let holds = &match fork {
             Some(fork) if fork.is_end => NewLegalHolds::default(),
-            _ => NewLegalHolds::read(past.at_end, fork.map(|fork| fork.time))?,
+            _ => NewLegalHolds::read(past.at_end, history.fork_time())?,
         };
         let unset_holds = holds.set(server, past.at_end, report)?;
         let live = &LiveDirectory::load(server)?;
@@ -145,12 +159,13 @@ impl Merge<'_> {
         };
         let names = CurrentNames::load(past.at_end, restore.live)?;
         let access = &LiveAccess::load(server)?;
+        let records = past.at_end.accounts()?;
+        let originals = records.iter().filter(|of| restore.live.has_original(of));
+        let (last_shared, added_domains) = (originals.map(|of| of.id).max(), HashSet::new());
         let mut accounts =
-            AccountMerge { restore, history, past, holds, access, added_domains: HashSet::new() };
+            AccountMerge { restore, history, past, holds, access, last_shared, added_domains };
         let mut changed = Vec::new();
-        for record in
-            past.at_end.accounts()?.into_iter().filter(|of| !is_staging_address(&of.address))
-        {
+        for record in records.into_iter().filter(|of| !is_staging_address(&of.address)) {
             let is_new = accounts.is_new(&record)?;
             // A recovery may have left the site with an older copy, on the source of a move.
             let is_elsewhere =
@@ -204,16 +219,22 @@ impl Merge<'_> {
         if fork.is_some_and(|fork| fork.is_end) {
             return Ok(());
         }
-        report.notes.extend(fork.is_none().then(|| UNKNOWN_DIRECTORY.to_owned()));
         let lost = || RestoreError::Damaged("the record of the takeover is lost".to_owned());
         let comparison = AccessComparison {
             live: &LiveAccess::load(self.server)?,
             at_fork: past.at_fork,
             at_end: past.at_end,
-            fork_time: fork.map(|fork| fork.time),
+            fork_time: history.fork_time(),
             end_time: history.shared_until.ok_or_else(lost)?,
         };
-        for revocation in comparison.revocations()? {
+        let revocations = comparison.revocations()?;
+        if history.removed_node.is_some() {
+            let listed = revocations.iter().map(|of| format!("perhaps revoked: {}", of.what));
+            report.not_copied.extend(listed);
+            return Ok(());
+        }
+        report.notes.extend(fork.is_none().then(|| UNKNOWN_DIRECTORY.to_owned()));
+        for revocation in revocations {
             if report.revoke(self.server, revocation.what, &revocation.request)? {
                 report.needs_password.extend(revocation.needs_password);
             }

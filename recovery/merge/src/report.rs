@@ -27,6 +27,9 @@ pub struct MergeReport {
     /// True for a repair of bodies, which has only notes and problems.
     #[serde(skip)]
     pub is_repair: bool,
+    /// True for the merge of a removed node, which leaves nothing to dismiss.
+    #[serde(skip)]
+    pub is_of_removed_node: bool,
     /// Number of restored messages, by account.
     pub messages: BTreeMap<String, usize>,
     /// Number of messages that return to the queue, on hold.
@@ -106,7 +109,7 @@ impl MergeReport {
         list("These accounts need a new password", &self.needs_password);
         list("Changes that are not copied", &self.not_copied);
         list("NOT RECOVERED", &self.problems);
-        if !self.is_complete() && !self.is_repair {
+        if !self.is_complete() && !self.is_repair && !self.is_of_removed_node {
             let advice = "Correct this and repeat the command. For what cannot be corrected, or \
                           is restored by hand, end with `mailrook backup dismiss-rollback`.";
             lines.push(advice.to_owned());

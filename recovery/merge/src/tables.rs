@@ -101,6 +101,7 @@ impl HistoryMerger for TableMerger {
                 Some(now) => Some(now) != state.digest(account),
                 None => cause == ForkCause::Takeover || end.0.contains_key(&account.shard),
             },
+            removed_node: None,
         };
         let merge =
             Merge { server, observer: &RestoreMonitor::new("", None), is_pending: &|| Ok(true) };

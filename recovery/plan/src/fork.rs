@@ -4,7 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use mailrook_types::MessageId;
+use mailrook_types::{MessageId, Timestamp};
 
 use crate::{Folder, LiveMail, Message, Rules};
 
@@ -24,6 +24,16 @@ pub fn first_new_id(source: &[Message], live: &LiveMail, recorded: Option<Messag
     recorded.filter(|recorded| *recorded <= conflict).unwrap_or_else(|| {
         ids(true).filter(|id| *id < conflict).max().map_or(MessageId(0), |id| MessageId(id.0 + 1))
     })
+}
+
+/// Finds the lowest ID that may have been assigned at `time` or later. `saved` says when each copy came
+/// to its folder, which for a moved one is later than its ID.
+pub fn first_id_since(
+    saved: impl Iterator<Item = (MessageId, Timestamp)>,
+    time: Option<Timestamp>,
+) -> MessageId {
+    let older = saved.filter(|(_, saved)| Some(*saved) < time);
+    MessageId(older.map(|(id, _)| id.0 + 1).max().unwrap_or(0))
 }
 
 /// Returns the test of whether a live copy can stand for a message of `source`. Its second argument is

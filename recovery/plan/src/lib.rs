@@ -15,7 +15,7 @@ use std::{
     hash::Hash,
 };
 
-pub use fork::first_new_id;
+pub use fork::{first_id_since, first_new_id};
 use mailrook_types::{BlobHash, MailboxName, MessageId, Timestamp};
 use serde::{Deserialize, Serialize};
 

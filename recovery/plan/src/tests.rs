@@ -119,3 +119,13 @@ fn first_new_id_is_the_recorded_one_unless_the_messages_contradict_it() {
         }
     }
 }
+
+#[test]
+fn ids_below_a_copy_from_before_the_fork_are_shared() {
+    // Message 2 was moved after the fork.
+    let saved = messages("1:a:10 2:b:90 3:c:30 4:d:50 5:e:60");
+    for (time, expected) in [(Some(50), 4), (Some(51), 5), (Some(10), 0), (None, 0)] {
+        let saved = saved.iter().map(|of| (of.id, of.date));
+        assert_eq!(first_id_since(saved, time.map(Timestamp)).0, expected, "{time:?}");
+    }
+}
