@@ -61,7 +61,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
             notes.add(
                 Severity::Broken,
                 "This node was removed from the cluster and cannot rejoin with its data.",
-                "Stop it, and keep a copy of its data. With an empty data directory, it can join as a new node.",
+                "Stop it. If it was lost, give its data directory to `mailrook recover --merge` on a member. With an empty one, it can join as a new node.",
             );
         });
         // Its other problems are consequences, and their advice would mislead.

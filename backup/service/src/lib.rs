@@ -39,7 +39,7 @@ mod service;
 mod snapshot;
 mod worker;
 
-pub use cold::ColdService;
+pub use cold::{ColdService, cold_target};
 pub use error::SettingsError;
 pub use job::{configured_access, target};
 pub use records::backed_up_cluster;

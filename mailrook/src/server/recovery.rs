@@ -76,8 +76,8 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
             ),
             RecoveryProblem::Returned(name) => (
                 format!("{name} was declared lost, but is running, and is refused."),
-                "Stop it. Keep a copy of its data directory, which may have mail that the others \
-                 lack, and join it again with an empty one.",
+                "Stop it. Add the mail that only its data directory has with `mailrook recover --merge \
+                 DIR`, and join it again with an empty one.",
             ),
             RecoveryProblem::Diverged(name) => (
                 format!("{name} was recovered separately, so two sites serve the same accounts."),

@@ -173,8 +173,8 @@ impl<'a> Survey<'a> {
         match error {
             RecoveryError::Conflict => error,
             RecoveryError::Disowned => RecoveryError::Failed(format!(
-                "{text}, so this node is no member any more. Keep a copy of its data directory, and \
-                 join it again with an empty one"
+                "{text}, so this node is no member any more. Give its data directory to `mailrook \
+                 recover --merge` on a member, and join it again with an empty one"
             )),
             _ if error.is_temporary() => RecoveryError::Interrupted(text),
             _ => RecoveryError::Failed(text),

@@ -6,6 +6,7 @@ mod channel;
 mod empty_machine;
 mod follow_up;
 mod pair;
+mod removed_node;
 mod repair;
 mod site_backup;
 mod sources;
@@ -48,6 +49,10 @@ pub struct RecoverArguments {
     /// Node of a pair that stays the primary, after both have gone on alone
     #[arg(long, value_name = "NAME", conflicts_with_all = ["lost", "start_afresh"])]
     keep: Option<String>,
+    /// Add the mail and accounts that only this data directory of a lost or replaced node has
+    #[arg(long, value_name = "DIR")]
+    #[arg(conflicts_with_all = ["lost", "keep", "from", "start_afresh", "accept_damage"])]
+    merge: Option<PathBuf>,
     /// Secret key file of the backup; use - for standard input
     #[arg(long, value_name = "FILE", env = "MAILROOK_BACKUP_KEY", hide_env_values = true)]
     key: Option<PathBuf>,
@@ -102,7 +107,7 @@ pub fn run_recover(
         identity,
     };
     match Node::read_identity(&command.files.store) {
-        Ok(None) => command.restore_here(None),
+        Ok(None) if arguments.merge.is_none() => command.restore_here(None),
         _ => command.run(),
     }
 }
@@ -124,11 +129,16 @@ impl Recover<'_> {
     fn run(&self) -> Result<(), CliError> {
         let channel = match Channel::open(self) {
             Ok(channel) => channel,
+            Err(channel::OpenError::Damaged(cause)) if self.arguments.merge.is_some() => {
+                return Err(refused(cause));
+            }
             Err(channel::OpenError::Damaged(cause)) => return self.restore_here(Some(cause)),
             Err(channel::OpenError::Other(error)) => return Err(error),
         };
         if let Some(name) = &self.arguments.keep {
             return self.keep(&channel, name);
+        } else if let Some(dir) = &self.arguments.merge {
+            return self.merge_removed(&channel, dir);
         }
         let mut survey = self.survey(&channel, channel.is_restarting(&self.files))?;
         let backup = SiteBackup::open(self, survey.nodes.get(&survey.local).map(|of| of.cluster))?;

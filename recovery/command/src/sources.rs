@@ -104,6 +104,9 @@ impl Sources<'_> {
         if !restored.is_empty() {
             decision.groups.extend(self.restore(&restored, summary)?);
         }
+        if summary.losses.is_empty() {
+            self.note_positions(&decision, &anchors);
+        }
         for (shard, after) in anchors {
             if let Some(loss) = self.unreachable_tail(shard, after)? {
                 summary.losses.add(format!("shard {shard}"), loss);

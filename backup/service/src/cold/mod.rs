@@ -24,6 +24,7 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
+pub use self::tier::target as cold_target;
 use self::{peers::ColdRequest, tier::Tier};
 use crate::BackupService;
 
