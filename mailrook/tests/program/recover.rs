@@ -1,6 +1,7 @@
 //! `mailrook recover` after each kind of disaster. Every case kills the command, and repeats it.
 
 mod emergency_page;
+mod removed_node;
 pub mod site;
 
 use std::{
