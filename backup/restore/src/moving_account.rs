@@ -50,9 +50,9 @@ impl LastMove {
         self.0.is_none_or(|progress| progress.stage.is_served())
     }
 
-    /// True if the shard had received all of the account, but did not serve it.
-    pub(super) fn is_unopened_copy(self) -> bool {
-        self.0.is_some_and(|progress| progress.stage == AccountMoveStage::Complete)
+    /// True if the shard had all of the account, but did not serve it.
+    pub(super) fn is_offline_copy(self) -> bool {
+        self.0.is_some_and(|progress| progress.stage.is_full_copy()) && !self.is_served()
     }
 
     /// Sort key that is highest for the most recent data; `None` if the shard lacks part of it.

@@ -38,7 +38,7 @@ impl Selection {
             return Err(missing);
         }
         AccountState::salvage_on_shard(source, (shard, account), None, |state| {
-            match state.replay.last_move.is_unopened_copy() {
+            match state.replay.last_move.is_offline_copy() {
                 true => read(&state),
                 false => Err(missing),
             }

@@ -255,19 +255,13 @@ impl StoreClient {
     async fn create_missing_account(&self, record: &AccountRecord) -> Result<bool, StoreError> {
         // An account that has moved existed before, so its shard has lost it. Creating an empty
         // account would hide the copy that another shard may have.
-        if self.has_moved(record.id).await? {
+        if self.has_moved(record.id, record.shard).await? {
             let text = "the account has moved, but is missing from its new shard";
             tracing::error!(account = record.id.0, shard = %record.shard, "{text}");
             self.recover_unrecorded_move(record.id, record.shard).await;
             return Err(StoreError::Unavailable(text.to_owned()));
         }
         self.create_on_shard(record).await
-    }
-
-    pub(crate) async fn has_moved(&self, account: AccountId) -> Result<bool, StoreError> {
-        let call = meta_query::last_account_move(account);
-        let (moved, _) = self.inner.groups.read_meta(&call).await?;
-        Ok(moved)
     }
 }
 

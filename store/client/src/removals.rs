@@ -87,11 +87,13 @@ impl StoreClient {
         }
         let shards = self.inner.groups.read_meta(&meta_query::shards()).await?;
         for (shard, _) in shards {
-            if let Some(progress) = self.progress(account, shard).await?
-                && matches!(progress.stage, AccountMoveStage::Complete | AccountMoveStage::Dropping)
-            {
-                self.discard_copy(account, shard, progress.token).await?;
-            }
+            let Some(progress) = self.progress(account, shard).await? else { continue };
+            let step = match progress.stage {
+                AccountMoveStage::Complete | AccountMoveStage::Dropping => AccountMoveStep::Discard,
+                AccountMoveStage::Fenced(_) => AccountMoveStep::Drop,
+                _ => continue,
+            };
+            self.discard_copy(account, shard, progress.token, step).await?;
         }
         Ok(())
     }
@@ -101,6 +103,7 @@ impl StoreClient {
         account: AccountId,
         shard: ShardId,
         token: MoveFencingToken,
+        step: AccountMoveStep,
     ) -> Result<(), StoreError> {
         let mut cursor = Vec::new();
         // The loop terminates because each batch deletes data and none is being added.
@@ -108,7 +111,7 @@ impl StoreClient {
             let call = shard_command::move_account(AccountMoveCommand {
                 account,
                 token,
-                step: AccountMoveStep::Discard,
+                step: step.clone(),
                 cursor,
             });
             match self.inner.groups.write_shard(shard, &call).await? {

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
 use mailrook_meta::{AccountCopyProgress, AccountMove, meta_command, meta_query};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
@@ -79,7 +80,7 @@ impl StoreClient {
                 !is_under_way(self.move_by_id(progress.token.move_id).await?.as_ref())
             }
             // Every move leaves a record on its target.
-            None => self.has_moved(account).await?,
+            None => self.has_moved(account, shard).await?,
         };
         if !is_there
             || !is_stranded
@@ -124,6 +125,26 @@ impl StoreClient {
             }
         }
         Ok(serves.or(fenced).map(|(.., shard)| shard).or(any))
+    }
+
+    /// True if the account has moved, even if only a shard other than `named` still shows it. A shard
+    /// that does not answer must not keep new accounts from being created on the others.
+    pub(crate) async fn has_moved(
+        &self,
+        account: AccountId,
+        named: ShardId,
+    ) -> Result<bool, StoreError> {
+        let groups = &self.inner.groups;
+        if groups.read_meta(&meta_query::last_account_move(account)).await?.0 {
+            return Ok(true);
+        }
+        let mut searches = Vec::new();
+        for (shard, _) in groups.read_meta(&meta_query::shards()).await? {
+            let search = tokio::time::timeout(SEARCH_TIMEOUT, self.progress(account, shard));
+            searches.extend((shard != named).then_some(search));
+        }
+        let found = join_all(searches).await;
+        Ok(found.iter().any(|of| matches!(of, Ok(Ok(Some(of))) if of.stage.is_full_copy())))
     }
 
     /// Last move of the account that is recorded in the directory.

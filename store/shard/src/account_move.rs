@@ -195,4 +195,9 @@ impl AccountMoveStage {
     pub fn is_served(self) -> bool {
         matches!(self, Self::Served | Self::Copying(_))
     }
+
+    /// True if the shard has all of the account at this stage, whether it serves it or not.
+    pub fn is_full_copy(self) -> bool {
+        self.is_served() || matches!(self, Self::Fenced(_) | Self::Complete)
+    }
 }
