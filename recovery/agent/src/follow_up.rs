@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mailrook_control::{Absence, node_records};
 use mailrook_formation::keep_secret_at_removal;
-use mailrook_recovery_state::{Fork, expect_replicas, unmark_clone};
+use mailrook_recovery_state::{Fork, UNRECONCILED, expect_replicas, unmark_clone};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{meta_command, meta_query},
@@ -145,13 +145,17 @@ impl RecoveryAgent {
     }
 }
 
-/// Records the abandoned history, and removes the lost nodes, so that others can take their names.
+/// Records the abandoned history, has the groups reconciled, and removes the lost nodes, so that others
+/// can take their names.
 async fn record_outcome(
     record: &PlanRecord,
     directory: &dyn AccountDirectory,
 ) -> Result<(), StoreError> {
     if let Some(history) = record.decision.as_ref().and_then(|of| of.abandoned.clone()) {
         Fork::Backup(history).record(directory).await?;
+    }
+    if record.decision.is_some() {
+        UNRECONCILED.put(directory, Some(&record.changed)).await?;
     }
     let nodes = node_records(directory).await?;
     let copies = directory.read(meta_query::cluster_settings()).await?.copies;

@@ -7,8 +7,11 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{SETTING_ABANDONED_HISTORIES, SETTING_FORMER_PRIMARY, meta_list},
 };
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
+
+/// Time of the last recovery, until the groups have been reconciled with each other.
+pub const UNRECONCILED: Setting<'static, Timestamp> = Setting::new("unreconciled", Codec::JSON);
 
 const IN_BACKUP: Setting<'static, Vec<AbandonedHistory>> =
     Setting::new(SETTING_ABANDONED_HISTORIES, Codec::VERSIONED);

@@ -14,7 +14,7 @@ mod skips;
 mod staged_accounts;
 
 pub use deferral::{recipient_deferral, site_deferral, unknown_recipient_deferral};
-pub use fork::{AbandonedHistory, Fork, ForkCandidate, unmark_clone};
+pub use fork::{AbandonedHistory, Fork, ForkCandidate, UNRECONCILED, unmark_clone};
 pub use former_replicas::{expect_replicas, forget_replicas, former_replicas};
 pub use permissions::Permissions;
 pub use site_state::{CloneMark, RepositoryCheck, SiteOrigin, SiteState, holds_mail, mark_clone};

@@ -13,6 +13,7 @@
 //! *Architecture Invariant:* this crate makes no placement decisions and knows nothing about mail.
 //! It only collects state, executes plans and persists membership.
 
+mod account_copy;
 mod account_mover;
 mod address_book;
 mod address_discovery;
@@ -43,6 +44,7 @@ mod peer_admission;
 mod peer_generations;
 mod peer_service;
 mod placement_executor;
+mod reconciler;
 mod recovered_groups;
 mod repair_service;
 mod replica_comparison;
@@ -81,6 +83,7 @@ pub use pair::{SETTING_PRIMARY, announce_primary, fetch_primary, set_primary};
 pub use partner_admission::{Absence, PARTNER_WENT_ON, PartnerAdmission};
 pub use peer_admission::PeerAdmission;
 pub use peer_service::{PeerService, PeerServices, call_peer};
+pub use reconciler::{Reconciler, UnreconciledAccounts};
 pub use recovered_groups::QuorumRecoveredGroups;
 pub use repair_service::RepairService;
 pub use replica_comparison::{ReplicaCheck, ReplicaChecks, ReplicaComparison, compare_replicas};

@@ -12,11 +12,11 @@ use std::{
 };
 
 use mailrook_mailbox::{
-    CommandRefusal, MovedTableEntry, SlotMoveCommand, SlotMoveReply, SlotMoveStep, shard_command,
-    shard_query, slot_of_table_key,
+    CommandRefusal, MovedTableEntry, SharedTableId, SlotMoveCommand, SlotMoveReply, SlotMoveStep,
+    shard_command, shard_query, slot_of_table_key,
 };
 use mailrook_meta::{
-    MetaCommandCall, MetaRefusal, ShardSlotMap, SlotMove, meta_command, meta_query,
+    MetaCommandCall, MetaRefusal, ShardSlotMap, SlotMove, TABLE_SLOTS, meta_command, meta_query,
 };
 use mailrook_placement::{count_misplaced_slots, plan_slot_move};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
@@ -169,14 +169,85 @@ impl SlotMover {
         Ok(slots.into_iter().take(whole.max(1)).collect())
     }
 
-    async fn execute_move(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
-        // Even a finished move reruns all steps, because a recovered shard may have lost them.
-        match self.hand_over(moved).await {
-            Err(SlotMoveInterruption::TakenOver(_)) if moved.finished => {}
-            handed_over => handed_over?,
+    /// Moves each slot that a recovery has left offline on its shard to the one of `shards` that has its
+    /// entries, or else to any.
+    pub(crate) async fn move_stranded_slots(&self, shards: &[ShardId]) -> Result<(), StoreError> {
+        let none = BTreeSet::new();
+        for _ in 0..=TABLE_SLOTS {
+            let Some(map) = slot_map(&*self.directory).await? else { return Ok(()) };
+            let mut stranded = Vec::new();
+            for shard in shards {
+                let own = map.slots().filter(|of| of.1 == *shard).map(|of| of.0).collect();
+                stranded.extend(self.offline_slots(*shard, own).await?);
+            }
+            let Some(slot) = stranded.pop() else { return Ok(()) };
+            let shard = map.shard_of(slot);
+            let mut to = None;
+            for other in shards.iter().copied().filter(|other| *other != shard) {
+                if to.is_none() || self.has_entries(other, slot).await? {
+                    to = Some(other);
+                }
+            }
+            let Some(to) = to else { break };
+            // It is refused if a recorded move has taken the slot offline, which then goes first.
+            let begin = meta_command::begin_slot_move(map.epoch(), vec![slot], shard, to);
+            drop(self.directory.write(begin).await?);
+            self.run_next_move(&none, &none).await?;
         }
-        self.shard_step(moved.from, moved, SlotMoveStep::Drop).await?;
+        Err(StoreError::Unavailable("no shard takes the table slots that are offline".to_owned()))
+    }
+
+    async fn offline_slots(&self, shard: ShardId, slots: Vec<u16>) -> Result<Vec<u16>, StoreError> {
+        let scan = shard_query::table_scan_slots(SharedTableId(0), Vec::new(), slots, None, 0);
+        Ok(self.shards.read_shard(shard, scan).await?.1)
+    }
+
+    async fn has_entries(&self, shard: ShardId, slot: u16) -> Result<bool, StoreError> {
+        let page = self.shards.read_shard(shard, shard_query::slot_entries(None, vec![slot], None));
+        Ok(page.await?.is_ok_and(|(entries, _)| !entries.is_empty()))
+    }
+
+    async fn execute_move(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
+        let mut rest = moved.clone();
+        for slot in self.offline_slots(moved.from, moved.slots.clone()).await? {
+            let fenced = shard_query::slot_entries(Some(moved.id), vec![slot], None);
+            if self.shards.read_shard(moved.from, fenced).await?.is_err() {
+                self.open_without_source(moved, slot).await?;
+                rest.slots.retain(|other| *other != slot);
+            }
+        }
+        if rest.slots.is_empty() {
+            self.meta_step(meta_command::finish_slot_move(moved.id)).await?;
+        } else {
+            // Even a finished move reruns all steps, because a recovered shard may have lost them.
+            match self.hand_over(&rest).await {
+                Err(SlotMoveInterruption::TakenOver(_)) if moved.finished => {}
+                handed_over => handed_over?,
+            }
+            self.shard_step(moved.from, &rest, SlotMoveStep::Drop).await?;
+        }
         Ok(self.meta_step(meta_command::forget_slot_move(moved.id)).await?)
+    }
+
+    /// Opens a slot that the source has dropped, or has offline because of another move. The target
+    /// keeps the entries that it serves, and otherwise gets those that the source still has.
+    async fn open_without_source(
+        &self,
+        moved: &SlotMove,
+        slot: u16,
+    ) -> Result<(), SlotMoveInterruption> {
+        let (to, moved) = (moved.to, &SlotMove { slots: vec![slot], ..moved.clone() });
+        if self.offline_slots(to, vec![slot]).await?.is_empty()
+            && self.has_entries(to, slot).await?
+        {
+            return Ok(());
+        }
+        match self.shard_step(to, moved, SlotMoveStep::Begin).await {
+            Err(SlotMoveInterruption::TakenOver(_)) => return Ok(()),
+            begun => begun?,
+        }
+        self.copy(moved, None).await?;
+        self.shard_step(to, moved, SlotMoveStep::Open).await
     }
 
     async fn hand_over(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
@@ -189,7 +260,7 @@ impl SlotMover {
         }
         let fenced = Instant::now();
         self.shard_step(moved.from, moved, SlotMoveStep::Fence).await?;
-        self.copy(moved).await?;
+        self.copy(moved, Some(moved.id)).await?;
         self.shard_step(moved.to, moved, SlotMoveStep::Open).await?;
         let finish = meta_command::finish_slot_move(moved.id);
         self.meta_step(finish).await?;
@@ -219,12 +290,16 @@ impl SlotMover {
         Ok(())
     }
 
-    /// Copies all table entries in the move's fenced slots to the target shard.
-    async fn copy(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
+    /// Copies all table entries in the move's offline slots to the target shard.
+    async fn copy(
+        &self,
+        moved: &SlotMove,
+        fenced_by: Option<u64>,
+    ) -> Result<(), SlotMoveInterruption> {
         // Not a `Listing`: the shard marks the last page, and may refuse any page.
         let mut after = None;
         loop {
-            let query = shard_query::slot_entries(Some(moved.id), moved.slots.clone(), after);
+            let query = shard_query::slot_entries(fenced_by, moved.slots.clone(), after);
             let Ok((entries, complete)) = self.shards.read_shard(moved.from, query).await? else {
                 // The source has dropped the entries, so the target had opened the slots. If a
                 // recovery has undone that, it opens them with the entries that it has.

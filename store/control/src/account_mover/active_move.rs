@@ -156,6 +156,9 @@ impl<'m> ActiveMove<'m> {
     /// Copies the account while it remains online, and returns the number of the final round.
     /// Returns `None` if the account is already on the target shard.
     async fn copy_while_served(&mut self) -> Result<Option<u32>, MoveInterruption> {
+        if self.adopt_newer_target().await? {
+            return Ok(None);
+        }
         if self.is_source_rolled_back().await? {
             return Err(MoveInterruption::Abandon(self.rollback_cause()));
         }

@@ -3,16 +3,10 @@
 //! A recovery can leave either shard behind the directory, so the commit does not prove that the
 //! target has the account. The source's data is dropped only if a shard shows newer data.
 
-use mailrook_mailbox::{AccountMoveProgress, MailboxInfo, account_move_step, shard_query};
-use mailrook_store_client::ShardCalls;
-use mailrook_types::{ShardId, Uid, UidSet};
+use mailrook_mailbox::{AccountMoveProgress, account_move_step};
 
-use super::{
-    ActiveMove, MoveInterruption, ignore_refusal, ignore_superseded, unrecorded_moves::newest_copy,
-};
-
-/// Number of a mailbox's last UIDs that are searched for new mail.
-const LAST_UIDS: u32 = 1_000;
+use super::{ActiveMove, MoveInterruption, ignore_refusal, ignore_superseded};
+use crate::account_copy::newest_copy;
 
 impl ActiveMove<'_> {
     /// Opens the account on the target, and drops the source's data when that is due. Returns true
@@ -87,7 +81,9 @@ impl ActiveMove<'_> {
             return ignore_refusal(self.run_step_to_end(from, account_move_step::discard()).await);
         };
         if source.stage.is_served() {
-            let has_new_mail = self.has_mail_since_commit(from).await?;
+            // A client with an outdated placement may have stored it.
+            let has_new_mail =
+                self.last_saved(from).await? > Some(self.account_move.state_changed_at);
             let start = account_move_step::start_copy_round(1, 1);
             ignore_refusal(self.run_step_to_end(from, start).await)?;
             ignore_refusal(self.shard_step(from, account_move_step::fence()).await)?;
@@ -101,22 +97,5 @@ impl ActiveMove<'_> {
             }
         }
         ignore_refusal(self.run_step_to_end(from, account_move_step::drop()).await)
-    }
-
-    /// True if a client with an outdated placement has stored mail on `shard`.
-    async fn has_mail_since_commit(&self, shard: ShardId) -> Result<bool, MoveInterruption> {
-        let (shards, account) = (&self.mover.shards, self.account());
-        let list = shards.read_shard(shard, shard_query::mailboxes(account)).await?;
-        for MailboxInfo { status, .. } in list.unwrap_or_default().mailboxes {
-            let first = Uid::new(status.uid_next.get().saturating_sub(LAST_UIDS));
-            let uids = UidSet::from_range(first.unwrap_or(Uid::MIN)..=Uid::MAX);
-            let last =
-                shards.read_shard(shard, shard_query::index(account, status.id, uids, LAST_UIDS));
-            if last.await?.iter().flatten().any(|of| of.saved > self.account_move.state_changed_at)
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 }

@@ -6,7 +6,8 @@ use mailrook_store_api::{DirectoryCalls, StoreError};
 use mailrook_store_client::account_creation;
 use mailrook_types::ShardId;
 
-use super::{ActiveMove, MoveInterruption, unrecorded_moves::newest_copy};
+use super::{ActiveMove, MoveInterruption};
+use crate::account_copy::newest_copy;
 
 /// Prefix of the setting, one per shard, with the ID of the last move that made it skip numbers.
 const SETTING_SKIPPED_BY_MOVE: &str = "skipped-by-move-";

@@ -6,38 +6,14 @@
 //! directory without copying anything. Movers and store clients request such a move automatically
 //! (`unrecorded_moves.rs` in `mailrook-store-client`).
 
-use mailrook_mailbox::{
-    AccountMoveCommand, AccountMoveProgress, AccountMoveReply, AccountMoveStage, AccountMoveStep,
-    MoveFencingToken, account_move_step, shard_command, shard_query,
-};
+use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, AccountMoveStep, account_move_step};
 use mailrook_meta::meta_query;
 use mailrook_store_api::DirectoryCalls;
-use mailrook_store_client::{ShardCalls, request_repair_move};
+use mailrook_store_client::request_repair_move;
 use mailrook_types::ShardId;
 
 use super::{ActiveMove, MoveInterruption, ignore_refusal};
-
-/// State of an account on the shard where it was created, before its first move. Move IDs start at 1.
-const NEVER_MOVED: AccountMoveProgress = AccountMoveProgress {
-    token: MoveFencingToken { move_id: 0, takeover: 0 },
-    stage: AccountMoveStage::Served,
-};
-
-/// Returns the newest full copy of the account. Recovered shards can hold older ones at any stage.
-pub(super) fn newest_copy(
-    all: &[(ShardId, AccountMoveProgress)],
-) -> Option<(ShardId, AccountMoveProgress)> {
-    let rank = |stage: AccountMoveStage| match stage {
-        AccountMoveStage::Served => 4_u8,
-        AccountMoveStage::Copying(_) => 3,
-        AccountMoveStage::Fenced(_) => 2,
-        AccountMoveStage::Complete => 1,
-        _ => 0,
-    };
-    (all.iter().copied())
-        .filter(|(_, progress)| rank(progress.stage) > 0)
-        .max_by_key(|(_, progress)| (progress.token.move_id, rank(progress.stage)))
-}
+use crate::account_copy::{AccountCopy, newest_copy};
 
 impl ActiveMove<'_> {
     /// Puts the account's newest copy into service, and commits the move if the target has it.
@@ -88,7 +64,7 @@ impl ActiveMove<'_> {
                 && named.stage == AccountMoveStage::Complete
                 && named.token.move_id == lost.token.move_id
             {
-                self.run_lost_step(from, named.token, AccountMoveStep::Open).await?;
+                self.copy_on(from).run(named.token, AccountMoveStep::Open).await?;
             }
         }
         if lost.stage.is_served() {
@@ -96,42 +72,23 @@ impl ActiveMove<'_> {
         }
         if lost.stage == AccountMoveStage::Complete {
             // That move's source no longer has the data to roll back to.
-            self.run_lost_step(holder, lost.token, AccountMoveStep::Open).await?;
+            self.copy_on(holder).run(lost.token, AccountMoveStep::Open).await?;
             return Ok(());
         }
         for (shard, AccountMoveProgress { token, .. }) in all {
             let is_target = shard != holder && token.move_id == lost.token.move_id;
             // The target refuses if a delayed step has brought the account online there.
-            if is_target && !self.run_lost_step(shard, token, AccountMoveStep::Discard).await? {
+            if is_target && !self.copy_on(shard).run(token, AccountMoveStep::Discard).await? {
                 return Ok(());
             }
         }
         self.skip_numbers(holder, lost.token.move_id).await?;
-        self.run_lost_step(holder, lost.token, AccountMoveStep::Return).await?;
+        self.copy_on(holder).run(lost.token, AccountMoveStep::Return).await?;
         Ok(())
     }
 
-    /// Runs a step of an unrecorded move to its end. Returns false if the shard refuses it.
-    async fn run_lost_step(
-        &self,
-        shard: ShardId,
-        token: MoveFencingToken,
-        step: AccountMoveStep,
-    ) -> Result<bool, MoveInterruption> {
-        let mut cursor = Vec::new();
-        // The loop terminates because each batch deletes data and none is being added.
-        loop {
-            let command = shard_command::move_account(AccountMoveCommand {
-                account: self.account(),
-                token,
-                step: step.clone(),
-                cursor,
-            });
-            match self.mover.shards.write_shard(shard, command).await? {
-                Ok(AccountMoveReply::More { cursor: next }) => cursor = next,
-                result => return Ok(result.is_ok()),
-            }
-        }
+    pub(super) fn copy_on(&self, shard: ShardId) -> AccountCopy<'_> {
+        AccountCopy { shards: &*self.mover.shards, account: self.account(), shard }
     }
 
     /// True if the source shard serves the account, or safely can: no other shard has newer data, or
@@ -194,17 +151,11 @@ impl ActiveMove<'_> {
         Ok(self.account_state(shard).await?.is_some_and(|progress| progress.stage.is_served()))
     }
 
-    /// Queries the account's stage on a shard, even if it has never moved; `None` if the shard has
-    /// neither the account nor a record of a move.
     pub(super) async fn account_state(
         &self,
         shard: ShardId,
     ) -> Result<Option<AccountMoveProgress>, MoveInterruption> {
-        if let Some(progress) = self.progress(shard).await? {
-            return Ok(Some(progress));
-        }
-        let usage = self.mover.shards.read_shard(shard, shard_query::quota(self.account())).await?;
-        Ok(usage.map(|_| NEVER_MOVED))
+        Ok(self.copy_on(shard).state().await?)
     }
 
     /// Queries all shards. Each must answer, because any of them could have the newest copy.
@@ -217,31 +168,5 @@ impl ActiveMove<'_> {
             all.extend(progress.map(|progress| (shard, progress)));
         }
         Ok(all)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use mailrook_mailbox::AccountMoveStage::{Complete, Copying, Fenced, Incoming, Served};
-
-    use super::*;
-
-    #[test]
-    fn stale_copy_on_a_recovered_shard_is_not_adopted() {
-        let on = |shard: u32, (move_id, stage): (u64, AccountMoveStage)| {
-            let token = MoveFencingToken { move_id, takeover: 0 };
-            (ShardId(shard), AccountMoveProgress { token, stage })
-        };
-        for (best, other) in [
-            ((2, Fenced(1)), (1, Served)),
-            ((2, Complete), (1, Fenced(1))),
-            ((1, Served), (1, Copying(1))),
-            ((1, Fenced(1)), (1, Complete)),
-            ((1, Served), (2, Incoming)),
-        ] {
-            let (best, other) = (on(1, best), on(2, other));
-            assert_eq!(newest_copy(&[best, other]), Some(best));
-            assert_eq!(newest_copy(&[other, best]), Some(best));
-        }
     }
 }

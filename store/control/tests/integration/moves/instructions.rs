@@ -651,16 +651,13 @@ async fn complete_copy_is_kept_if_the_source_was_rolled_back() {
     carried.abort();
     let (mut mover, _) = scene.gate(|_| false, false);
     mover.shards = Arc::new(LostFence(scene.client.clone()));
-    // The interrupted move resumes, and then a new one starts.
-    for _ in 0..2 {
-        let state = mover.advance(&scene.last().await).await.unwrap().state;
-        assert!(
-            matches!(&state, AccountMoveState::Failed(cause) if cause.contains("rolled back")),
-            "{state:?}"
-        );
-        assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Complete);
-        scene.request_move(scene.target()).await;
-    }
+    let state = mover.advance(&scene.last().await).await.unwrap().state;
+    assert!(
+        matches!(&state, AccountMoveState::Failed(cause) if cause.contains("rolled back")),
+        "{state:?}"
+    );
+    assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Complete);
+    scene.request_move(scene.target()).await;
     // A source that has its fence makes the copy redundant.
     scene.carry_on().await;
     assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Gone);

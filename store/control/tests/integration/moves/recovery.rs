@@ -1,6 +1,15 @@
 //! Moves after a recovery that leaves the directory and each shard at any earlier position.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+mod reconciler;
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::FutureExt;
 use mailrook_control::{AccountMover, SlotMover};
@@ -33,16 +42,20 @@ const RUNS_MAX: usize = 12;
 /// States of the directory and of shards 1 and 2, oldest first.
 type Histories = [Vec<MemorySnapshot>; 3];
 
-/// Directory and two shards in memory, which keep every state that they have had.
-struct Site(Mutex<Histories>);
+/// Directory and two shards in memory, which keep every state that they have had, and their clock.
+struct Site(Mutex<Histories>, AtomicI64);
 
 impl Site {
-    fn at(states: [MemorySnapshot; 3]) -> Arc<Site> {
-        Arc::new(Site(Mutex::new(states.map(|state| vec![state]))))
+    fn at(states: [MemorySnapshot; 3], now_ms: i64) -> Arc<Site> {
+        Arc::new(Site(Mutex::new(states.map(|state| vec![state])), now_ms.into()))
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.1.load(Ordering::SeqCst)
     }
 
     fn new() -> Arc<Site> {
-        let site = Site::at(Default::default());
+        let site = Site::at(Default::default(), NOW_MS);
         site.change_directory(&MetaCommand::SetShards(vec![ShardId(1), ShardId(2)]));
         site.change_directory(&MetaCommand::RaiseFeatureLevel { to: 16 });
         site
@@ -50,7 +63,7 @@ impl Site {
 
     /// Returns a site in the same state, without the earlier ones.
     fn without_history(&self) -> Arc<Site> {
-        Site::at([0, 1, 2].map(|group| self.state(ShardId(group))))
+        Site::at([0, 1, 2].map(|group| self.state(ShardId(group))), self.now_ms())
     }
 
     /// Returns every combination of positions, as `recover` leaves it.
@@ -60,7 +73,8 @@ impl Site {
         for (i, directory) in directories.iter().enumerate() {
             for (j, first) in firsts.iter().enumerate() {
                 for (k, second) in seconds.iter().enumerate() {
-                    let site = Site::at([directory.clone(), first.clone(), second.clone()]);
+                    let site =
+                        Site::at([directory.clone(), first.clone(), second.clone()], self.now_ms());
                     site.change_directory(&MetaCommand::SkipIds { by: IDS_SKIPPED });
                     all.push(([i, j, k], site));
                 }
@@ -76,7 +90,7 @@ impl Site {
     fn apply(&self, group: ShardId, machine: &dyn StateMachine, command: &[u8]) -> Vec<u8> {
         let before = self.state(group);
         let mut view = WriteOverlay::new(&before as &dyn ReadView);
-        let applied = machine.apply(&mut view, NOW_MS, command).unwrap();
+        let applied = machine.apply(&mut view, self.now_ms(), command).unwrap();
         let store = MemoryStore::from(before.clone());
         store.write(view.into_batch()).unwrap();
         let after = store.snapshot();
@@ -96,7 +110,7 @@ impl Site {
     }
 
     fn ask(&self, shard: ShardId, query: &ShardQuery) -> ShardAnswer {
-        execute_query(&self.state(shard), NOW_MS, query).unwrap()
+        execute_query(&self.state(shard), self.now_ms(), query).unwrap()
     }
 
     fn add_account(&self) -> AccountId {
@@ -158,7 +172,8 @@ impl AccountDirectory for Site {
     }
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
-        async move { Ok(answer_query(&self.state(ShardId::META), NOW_MS, &query).unwrap()) }.boxed()
+        async move { Ok(answer_query(&self.state(ShardId::META), self.now_ms(), &query).unwrap()) }
+            .boxed()
     }
 }
 
@@ -172,7 +187,7 @@ impl ShardClient for Site {
     }
 
     fn log_time(&self, _group: ShardId) -> StoreFuture<'_, Timestamp> {
-        async { Ok(Timestamp(NOW_MS)) }.boxed()
+        async { Ok(Timestamp(self.now_ms())) }.boxed()
     }
 }
 
