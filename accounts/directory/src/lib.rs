@@ -1,4 +1,5 @@
-//! Records that the directory keeps about accounts, their addresses and their domains.
+//! Records that the directory keeps about accounts, their addresses and their domains, and
+//! the [`sweep`] over many accounts.
 //!
 //! *Architecture Invariant:* this crate stores and reads these records. Its callers enforce them,
 //! and it knows no protocol.
@@ -10,3 +11,4 @@ pub mod former_addresses;
 pub mod restored;
 pub mod site_domain;
 pub mod subaddress;
+pub mod sweep;

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::KeptMailTotals;
+
 /// Result of erasing deleted mail from the files of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -13,16 +15,6 @@ pub struct ErasureReport {
     /// Kept mail, which is not erased; `None` if the site has never kept any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptMailTotals>,
-}
-
-/// Kept mail of all accounts, as the background check last counted it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct KeptMailTotals {
-    pub messages: u64,
-    pub bytes: u64,
-    /// Number of the messages that are under a legal hold.
-    pub held_messages: u64,
 }
 
 /// A location where deleted mail may remain.

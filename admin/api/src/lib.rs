@@ -111,7 +111,7 @@ pub use console_session::{
 pub use counted::counted;
 pub use deleted_mail::{DeletedFolder, DeletedMailReport, DeletedMailSelection};
 pub use dns_record::{CheckedDnsRecord, DnsCheck, DnsRecord, DnsVerdict, quoted, zone_text};
-pub use erasure::{ErasureGap, ErasureReport, KeptMailTotals};
+pub use erasure::{ErasureGap, ErasureReport};
 pub use lockout::AccountLockout;
 pub use mailrook_admin_types::*;
 pub use memory::NodeMemory;

@@ -2,6 +2,7 @@
 
 use mailrook_account_sync::service::SyncServiceError;
 use mailrook_auth::AccountChangeError;
+use mailrook_directory::sweep::SweepError;
 use mailrook_mailauth::DkimKeyError;
 use mailrook_net::PoolOverloaded;
 use mailrook_sieve_store::SieveError;
@@ -39,6 +40,16 @@ impl From<StoreError> for AdminError {
             StoreError::Unavailable(_) | StoreError::Full(_) => AdminError::Unavailable(text),
             StoreError::Unacceptable(_) => AdminError::Invalid(text),
             StoreError::Internal(_) | StoreError::Damaged(_) => AdminError::Internal(text),
+        }
+    }
+}
+
+impl From<SweepError> for AdminError {
+    fn from(error: SweepError) -> AdminError {
+        match error {
+            SweepError::Store(error) => error.into(),
+            SweepError::Refused(text) => AdminError::Refused(text),
+            SweepError::Unavailable(text) => AdminError::Unavailable(text),
         }
     }
 }

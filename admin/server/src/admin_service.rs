@@ -113,7 +113,7 @@ impl AdminEntryPoint {
     pub async fn mail(&self, request: MailRequest) -> Result<Vec<u8>, AdminError> {
         let admin = self.admin.get().ok_or_else(|| self.not_ready())?;
         if request.adds_kept_mail() {
-            crate::quota::note_kept_mail(&*admin.directory).await?;
+            mailrook_quota_sweep::note_kept_mail(&*admin.directory).await?;
         }
         Ok(request.serve(admin.stores(), &self.imports).await)
     }

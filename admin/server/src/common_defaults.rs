@@ -6,6 +6,7 @@
 use mailrook_admin_api::UpcomingDefault;
 use mailrook_admin_host::{AdminError, stored_settings::StoredSettings};
 use mailrook_limits::retention::Autoexpunge;
+use mailrook_quota_sweep::has_used_kept_mail;
 use mailrook_shared_state::policies;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
@@ -16,7 +17,6 @@ use mailrook_types::Feature;
 use crate::{
     auto_rebalance::{auto_rebalance_commands, stored_rate},
     auto_shards::{auto_shards_commands, stored_auto_shards},
-    quota::has_used_kept_mail,
 };
 
 /// Settings without a stored value, below the level.
@@ -108,8 +108,10 @@ mod tests {
     use mailrook_store_api::meta::{MetaCommand, meta_command};
     use mailrook_store_memory::MemoryCluster;
 
+    use mailrook_quota_sweep::note_kept_mail;
+
     use super::*;
-    use crate::{fetch_auto_rebalance, quota::note_kept_mail};
+    use crate::fetch_auto_rebalance;
 
     // Settings as 0.5.0 stores them.
     const KEPT: (&str, &str) = ("kept-mail", r#""begun""#);

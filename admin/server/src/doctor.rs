@@ -104,7 +104,7 @@ impl RequestHandler {
                     findings.extend(
                         smtp_clients::examine(&*self.directory, &examined.site.clients).await,
                     );
-                    let quotas = super::quota_summary(&*self.tables).await;
+                    let quotas = mailrook_quota_sweep::quota_summary(&*self.tables).await;
                     findings.extend(quotas.and_then(|quotas| quotas.finding(hostname)));
                     findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);
                     findings.extend(self.examine_postmaster(hostname).await?);

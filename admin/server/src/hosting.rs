@@ -15,6 +15,7 @@ use mailrook_admin_api::{
 use mailrook_directory::domain_controls::{
     DomainLimits, DomainSuspension, domain_limits, domain_suspension,
 };
+use mailrook_directory::sweep::{ShardTask, run_on_shards};
 use mailrook_limits::quota::QuotaDefaults;
 use mailrook_shared_state::policies;
 use mailrook_store_api::{
@@ -24,7 +25,7 @@ use mailrook_store_api::{
 use mailrook_types::{Domain, Timestamp};
 
 use crate::{
-    quota::{ShardTask, edited, run_on_shards},
+    quota::edited,
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
 

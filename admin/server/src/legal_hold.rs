@@ -9,6 +9,7 @@ use futures::future::try_join_all;
 use mailrook_admin_api::{
     AdminReply, LegalHoldInfo, LegalHoldOutcome, LegalHoldReply, LegalHoldRequest, LegalHoldScope,
 };
+use mailrook_directory::sweep::visit_accounts;
 use mailrook_limits::retention::{LegalHold, apply_retention};
 use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::address_of;
@@ -19,7 +20,7 @@ use mailrook_store_api::{
 use mailrook_types::AccountId;
 
 use crate::{
-    quota::{PAGE_ACCOUNTS, ShardTask, run_on_shards},
+    quota::PAGE_ACCOUNTS,
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
@@ -160,11 +161,8 @@ impl RequestHandler {
     /// hold. A failed account does not stop the others; the error begins with `failure`, and names it.
     async fn update_shards(&self, owner: &PolicySubject, failure: &str) -> Result<u64, AdminError> {
         let accounts = self.covered_accounts(owner).await?;
-        let mut tasks: Vec<ShardTask<'_, bool>> = Vec::new();
-        for record in &accounts {
-            tasks.push((record.shard, Box::pin(self.update_shard(record.id))));
-        }
-        let results = run_on_shards(tasks, ACCOUNT_TIMEOUT).await;
+        let results =
+            visit_accounts(&accounts, ACCOUNT_TIMEOUT, |of| self.update_shard(of.id)).await;
         let (mut held, mut failed, mut cause) = (0_u64, Vec::new(), None);
         for (record, result) in accounts.iter().zip(results) {
             match result {

@@ -112,9 +112,6 @@ pub use queue::{
     postmaster_problem, quarantine_problem, queue_status, undeliverable_backlog,
     undeliverable_totals,
 };
-pub use quota::{
-    KeptSummary, QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, held_mail_problem, quota_summary,
-};
 pub use records::{PublicSite, mx_hosts};
 pub use reports::REPORT_COLLECTION_TICK;
 use request_handler::AdminError;

@@ -5,8 +5,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures::TryFutureExt;
 use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee, restore_origin};
 use mailrook_directory::restored as restored_accounts;
+use mailrook_directory::sweep::visit_accounts;
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
     meta::{AccountRecord, MetaCommand, RecipientResolution},
@@ -14,10 +16,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Address, Rights};
 
-use super::{
-    quota::{ShardTask, run_on_shards},
-    request_handler::{AdminError, PAGE, RequestHandler},
-};
+use super::request_handler::{AdminError, PAGE, RequestHandler};
 
 /// Timeout for one account's forwarding: longer than a failover.
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -89,14 +88,11 @@ impl RequestHandler {
             }
         }
         let records = self.account_records(None, after, PAGE).await?;
-        let mut tasks: Vec<ShardTask<'_, Vec<Address>>> = Vec::new();
-        for record in &records {
-            let rebind = self.sieve.rebind_forwarding(record.id, &ids);
-            tasks.push((record.shard, Box::pin(async move { Ok(rebind.await?) })));
-        }
-        let results = run_on_shards(tasks, ACCOUNT_TIMEOUT).await;
+        let results = visit_accounts(&records, ACCOUNT_TIMEOUT, |record| {
+            self.sieve.rebind_forwarding(record.id, &ids).err_into::<AdminError>()
+        });
         let mut references = Vec::new();
-        for (record, targets) in records.iter().zip(results) {
+        for (record, targets) in records.iter().zip(results.await) {
             for target in targets? {
                 references.push(format!("forwarding of {} to {target}", record.address));
             }

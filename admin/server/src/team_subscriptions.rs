@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use mailrook_directory::sweep::{ShardTask, run_on_shards};
 use mailrook_sharing::{delegation::DelegatedAccess, guest_access::owner_prefix};
 use mailrook_store_api::{
     MailstoreCalls,
@@ -10,10 +11,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Address, MailboxName};
 
-use crate::{
-    quota::{ShardTask, run_on_shards},
-    request_handler::{AdminError, RequestHandler},
-};
+use crate::request_handler::{AdminError, RequestHandler};
 
 /// Time limit for all members, well within the deadline of the request.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -51,7 +49,7 @@ impl RequestHandler {
         for mailbox in self.mailstore.mailboxes(team.id).await?.unwrap_or_default().mailboxes {
             names.extend(MailboxName::parse(&format!("{prefix}{}", mailbox.name.as_str())).ok());
         }
-        let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
+        let mut tasks: Vec<ShardTask<'_, (), AdminError>> = Vec::new();
         for (member, shard) in shards {
             tasks.push((shard, Box::pin(self.subscribe_member(member, team.id, &names))));
         }

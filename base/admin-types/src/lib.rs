@@ -14,6 +14,7 @@
 mod account_sync;
 mod backend;
 mod finding;
+mod kept_mail;
 pub mod metrics;
 mod session;
 
@@ -24,6 +25,7 @@ pub use account_sync::{
 };
 pub use backend::BackendProbe;
 pub use finding::{Finding, FindingKind, Severity, Subsystem};
+pub use kept_mail::KeptMailTotals;
 pub use mailrook_types::RESTORE_STAGING_PREFIX;
 pub use session::{
     BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,

@@ -7,14 +7,15 @@ use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, FORWARDING_SWEEP_TICK,
-    HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK,
-    RequestHandler, SUBSCRIPTION_SWEEP_TICK, is_expiry_announced,
+    HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK, REPORT_COLLECTION_TICK, RequestHandler,
+    SUBSCRIPTION_SWEEP_TICK, is_expiry_announced,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
 use mailrook_control::{Reconciler, UnreconciledAccounts};
 use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
+use mailrook_quota_sweep::{QUOTA_SWEEP_TICK, QuotaSweeper};
 use mailrook_sender::{
     QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK, UndeliverableExpiry, measure_quarantine,
 };
@@ -163,7 +164,7 @@ pub(super) fn start(
         "quota-sweep",
         on_leader(QUOTA_SWEEP_TICK),
         admin.clone(),
-        |admin, sweeper: &mut QuotaSweeper| sweeper.tick(admin, Timestamp::now()),
+        |admin, sweeper: &mut QuotaSweeper| sweeper.tick(admin.quota_services(), Timestamp::now()),
     );
     jobs.spawn_stateful(
         "feature-level",

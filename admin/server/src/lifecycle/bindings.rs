@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use mailrook_admin_api::{AdminReply, RoleGrant};
 use mailrook_auth::{AccountBindings, BoundSetting, account_of_ldap_master, revoke_sessions};
+use mailrook_directory::sweep::READ_TIMEOUT;
 use mailrook_store_api::{
     StoreError,
     meta::{AccountRecord, MetaRefusal},
@@ -12,7 +13,7 @@ use mailrook_store_api::{
 use mailrook_types::Address;
 use tokio::time::timeout;
 
-use super::{AddressHolds, forwardings::READ_TIMEOUT};
+use super::AddressHolds;
 use crate::{
     administrators::lesser_passwords::check_promotion,
     node_addresses::EntryBudget,

@@ -7,16 +7,13 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use mailrook_directory::sweep::{READ_TIMEOUT, visit_accounts};
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_sieve_store::SieveError;
-use mailrook_store_api::StoreError;
+use mailrook_store_api::{DirectoryCalls, StoreError, meta::meta_list};
 use mailrook_types::AccountId;
 
-use super::forwardings::READ_TIMEOUT;
-use crate::{
-    quota::{ShardTask, run_on_shards},
-    request_handler::{AdminError, PAGE, RequestHandler},
-};
+use crate::request_handler::{AdminError, RequestHandler};
 
 /// Interval between checks whether a sweep is due. A check is one read of the directory.
 pub const FORWARDING_SWEEP_TICK: Duration = Duration::from_secs(20);
@@ -39,17 +36,11 @@ impl RequestHandler {
                 Some(_) => {}
                 None => STATE.put(directory, Some(&STARTED.to_vec())).await?,
             }
-            let (mut after, mut failure) = (None, None);
-            loop {
-                let records = self.account_records(None, after, PAGE).await?;
-                let Some(last) = records.last() else { break };
-                after = Some(last.address.clone());
-                let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
-                for record in &records {
-                    tasks.push((record.shard, Box::pin(self.bind_forwarding(record.id))));
-                }
-                let results = run_on_shards(tasks, READ_TIMEOUT).await;
-                failure = failure.or(results.into_iter().find_map(Result::err));
+            let (mut pages, mut failure) = (directory.list(meta_list::accounts(None)), None);
+            while let Some(records) = pages.next_page().await? {
+                let results =
+                    visit_accounts(&records, READ_TIMEOUT, |of| self.bind_forwarding(of.id));
+                failure = failure.or(results.await.into_iter().find_map(Result::err));
             }
             if let Some(error) = failure {
                 return Err(error);

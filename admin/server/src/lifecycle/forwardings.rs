@@ -2,23 +2,16 @@
 //!
 //! They are stored with the accounts and have no index, so a search reads every account.
 
-use std::time::Duration;
-
+use mailrook_directory::sweep::{READ_TIMEOUT, visit_accounts};
 use mailrook_rules::{AliasAccess, AliasRestrictions, AliasSender};
 use mailrook_sieve_store::{CurrentForwarding, Forwarding, SieveError, SieveStore};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{AccountRecord, RecipientResolution, meta_query},
+    meta::{AccountRecord, RecipientResolution, meta_list},
 };
 use mailrook_types::{AccountId, Address, Domain};
 
-use crate::{
-    quota::{ShardTask, run_on_shards},
-    request_handler::{AdminError, PAGE, RequestHandler},
-};
-
-/// Timeout for reading one account's forwarding: longer than a failover.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::request_handler::{AdminError, RequestHandler};
 
 /// Maximum number of redirects that a refusal lists.
 const LISTED_REDIRECTS_MAX: usize = 50;
@@ -84,18 +77,11 @@ impl Forwardings {
         sieve: &SieveStore,
         selects: &(dyn Fn(&Address) -> bool + Sync),
     ) -> Result<Forwardings, StoreError> {
-        let (mut all, mut after) = (Forwardings::default(), None);
-        loop {
-            let records = directory.read(meta_query::accounts(None, after, PAGE)).await?;
-            if records.is_empty() {
-                return Ok(all);
-            }
-            after = records.last().map(|last| last.address.clone());
-            let mut reads: Vec<ShardTask<'_, Onward>> = Vec::new();
-            for record in &records {
-                reads.push((record.shard, Box::pin(Onward::read(sieve, record.id))));
-            }
-            let results = run_on_shards(reads, READ_TIMEOUT).await;
+        let (mut all, mut pages) =
+            (Forwardings::default(), directory.list(meta_list::accounts(None)));
+        while let Some(records) = pages.next_page().await? {
+            let results =
+                visit_accounts(&records, READ_TIMEOUT, |of| Onward::read(sieve, of.id)).await;
             for (record, result) in records.into_iter().zip(results) {
                 match result {
                     Ok(onward) if onward.has_target(selects) => all.found.push((record, onward)),
@@ -108,6 +94,7 @@ impl Forwardings {
                 }
             }
         }
+        Ok(all)
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use mailrook_admin_api::QueuedMessageName;
+use mailrook_directory::sweep::READ_TIMEOUT;
 use mailrook_store_api::{
     StoreError,
     shard::{DeliveryJobInfo, DeliveryJobState, QueuedMessageId, QueuedRecipient},
@@ -12,7 +13,6 @@ use mailrook_store_api::{
 use mailrook_types::{Domain, ShardId};
 use tokio::time::timeout;
 
-use super::forwardings::READ_TIMEOUT;
 use crate::request_handler::RequestHandler;
 
 /// Number of jobs per read.

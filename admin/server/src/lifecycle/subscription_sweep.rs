@@ -4,21 +4,18 @@ use std::{collections::HashSet, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
+use mailrook_directory::sweep::{READ_TIMEOUT, visit_accounts};
 use mailrook_namespaces::BindingWindow;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_sharing::subscriptions::SharedSubscriptions;
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{AccountRecord, PolicySubject},
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{AccountRecord, PolicySubject, meta_list},
 };
 use mailrook_types::AccountId;
 
-use super::{address_holds::AddressHolds, forwardings::READ_TIMEOUT};
-use crate::{
-    listing::AddressRange,
-    quota::{ShardTask, run_on_shards},
-    request_handler::{AdminError, PAGE, RequestHandler},
-};
+use super::address_holds::AddressHolds;
+use crate::request_handler::{AdminError, RequestHandler};
 
 /// Delay before a new leader of the directory starts the sweep.
 pub const SUBSCRIPTION_SWEEP_TICK: Duration = Duration::from_secs(1);
@@ -100,21 +97,16 @@ impl RequestHandler {
 impl AddressHolds {
     /// Returns the number of pages of accounts. An account that fails does not stop the others.
     pub(super) async fn bind_all_names(&self) -> Result<usize, AdminError> {
-        let (mut after, mut failure, mut pages) = (None, None, 0);
+        let (mut failure, mut pages) = (None, 0);
         let mut scopes = HashSet::from([PolicySubject::Site]);
-        loop {
-            let range = AddressRange { after, ..AddressRange::default() };
-            let records = range.accounts(&*self.directory, PAGE).await?;
-            let Some(last) = records.last() else { break };
-            after = Some(last.address.clone());
+        let mut accounts = self.directory.list(meta_list::accounts(None));
+        while let Some(records) = accounts.next_page().await? {
             pages += 1;
-            let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
-            for record in &records {
-                scopes.insert(PolicySubject::Domain(record.address.domain.clone()));
-                tasks.push((record.shard, Box::pin(self.bind_subscriptions_of(record))));
-            }
-            let results = run_on_shards(tasks, READ_TIMEOUT).await;
-            failure = failure.or(results.into_iter().find_map(Result::err));
+            scopes
+                .extend(records.iter().map(|of| PolicySubject::Domain(of.address.domain.clone())));
+            let results =
+                visit_accounts(&records, READ_TIMEOUT, |of| self.bind_subscriptions_of(of));
+            failure = failure.or(results.await.into_iter().find_map(Result::err));
         }
         for scope in scopes {
             let recorded = self.sieve.record_earlier_names(scope).await;

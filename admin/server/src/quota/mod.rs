@@ -1,44 +1,27 @@
-//! Default quotas, usage, quota warnings, the expiry of mail, and the end of kept mail.
+//! Handlers for default quotas, usage, and the ages at which mail expires.
 //!
-//! The directory holds the settings, and each shard enforces the limits that it was last given.
-//! Commands pass a change on at once; the [`QuotaSweeper`] repairs what they missed.
+//! Commands pass a change on to the shards at once; `accounts/quota-sweep` repairs what they missed.
 
-mod autoexpunge;
+mod ages;
 mod defaults;
 mod expiry_preview;
-mod expiry_start;
-mod full_disks;
-mod kept_limits;
-mod kept_mail;
-mod kept_notes;
-mod kept_summary;
-mod kept_use;
-mod sweep;
+mod kept_sizes;
+mod sweep_host;
 mod usage;
-mod visit;
-mod warnings;
 
 use mailrook_admin_api::{AdminReply, LimitSetting, QuotaRequest};
+use mailrook_quota_sweep::{ATTEMPTS_MAX, contended};
 use mailrook_shared_state::policies::{self as policies, Policy};
 use mailrook_store_api::meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject};
 use mailrook_types::Timestamp;
 
-pub(crate) use kept_summary::hide_legal_holds;
-pub use kept_summary::{KeptSummary, held_mail_problem};
-pub(crate) use kept_use::{has_used_kept_mail, note_kept_mail};
-pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
-pub(crate) use usage::{PAGE_ACCOUNTS, ShardTask, run_on_shards};
+pub(crate) use kept_sizes::hide_legal_holds;
+pub(crate) use usage::PAGE_ACCOUNTS;
 
 use crate::{
     listing::AddressRange,
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
-
-/// Maximum attempts at a change that conflicts with concurrent changes to the same setting.
-const ATTEMPTS_MAX: usize = 5;
-
-/// Maximum number of concurrent requests to the store.
-const CONCURRENCY: usize = 32;
 
 impl RequestHandler {
     pub(super) async fn handle_quota(&self, request: QuotaRequest) -> AdminResult {
@@ -102,7 +85,7 @@ impl RequestHandler {
                 Err(refusal) => return Err(refusal.into()),
             }
         }
-        Err(contended())
+        Err(contended().into())
     }
 }
 
@@ -126,8 +109,4 @@ fn shown(stored: Option<u64>, is_site: bool) -> LimitSetting {
         None if is_site => LimitSetting::Unlimited,
         stored => LimitSetting::from_stored(stored),
     }
-}
-
-fn contended() -> AdminError {
-    AdminError::Unavailable("the setting is being changed by someone else; try again".to_owned())
 }

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{AdminRequest, Severity};
 use mailrook_net::BlockingPool;
+use mailrook_quota_sweep::{QuotaSweeper, quota_summary};
 use mailrook_shared_state::policies;
 use mailrook_shared_state::table_ids::QUOTA_WARNINGS;
 use mailrook_store_api::{
@@ -21,7 +22,7 @@ use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp, 
 use serde_json::{Value, json};
 
 use super::{StillHost, sieve_store};
-use crate::{QuotaSweeper, RequestHandler, quota_summary, unfinished_renames};
+use crate::{RequestHandler, unfinished_renames};
 
 const ANN: &str = "ann@a.test";
 const BOB: &str = "bob@b.test";
@@ -131,7 +132,7 @@ impl Site {
 
     /// Visits one page, as a leader that has just been elected.
     async fn sweep(&self) -> Option<Result<(), String>> {
-        let result = QuotaSweeper::default().tick(&self.admin, self.now).await;
+        let result = QuotaSweeper::default().tick(self.admin.quota_services(), self.now).await;
         result.map(|result| result.map_err(|error| error.to_string()))
     }
 
@@ -144,7 +145,7 @@ impl Site {
         let mut sweeper = QuotaSweeper::default();
         for _ in 0..hours {
             self.jump(HOUR);
-            sweeper.tick(&self.admin, self.now).await.unwrap().unwrap();
+            sweeper.tick(self.admin.quota_services(), self.now).await.unwrap().unwrap();
         }
     }
 }

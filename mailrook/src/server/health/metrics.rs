@@ -41,7 +41,7 @@ impl HealthMetrics {
     /// Adds metrics for the problems of each subsystem and for the state of the cluster.
     pub async fn add(&self, page: &mut MetricsPage, running: &RunningServer) {
         if let Some(store) = running.local_node()
-            && let Some(quotas) = mailrook_admin_server::quota_summary(&store.looking).await
+            && let Some(quotas) = mailrook_quota_sweep::quota_summary(&store.looking).await
         {
             let states = [("full", quotas.full), ("nearly_full", quotas.nearly_full)];
             page.add(

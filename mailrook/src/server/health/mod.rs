@@ -83,7 +83,7 @@ impl RunningServer {
                     quarantine_problem(client),
                     unfinished_apply(client),
                     postmaster_problem(client, client, hostname.clone()),
-                    mailrook_admin_server::held_mail_problem(client, hostname),
+                    mailrook_quota_sweep::held_mail_problem(client, hostname),
                 );
                 Some(
                     [

@@ -7,6 +7,7 @@ use mailrook_admin_api::{
 };
 use mailrook_admin_host::SessionHost;
 use mailrook_limits::retention::LegalHold;
+use mailrook_quota_sweep::held_mail_problem;
 use mailrook_recovery_state::{AbandonedHistory, Fork};
 use mailrook_sender::DsnGenerator;
 use mailrook_store_api::{
@@ -17,9 +18,7 @@ use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
-use crate::{
-    ClusterHost, ExaminationInput, PublicSite, ServerHost, held_mail_problem, tests::status,
-};
+use crate::{ClusterHost, ExaminationInput, PublicSite, ServerHost, tests::status};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const MESSAGE_BYTES: u64 = 16;
@@ -120,7 +119,7 @@ impl Site {
     async fn run_minutes(&mut self, sweeper: &mut QuotaSweeper, minutes: u32) {
         for _ in 0..minutes {
             self.jump(MINUTE);
-            sweeper.tick(&self.admin, self.now).await.unwrap().unwrap();
+            sweeper.tick(self.admin.quota_services(), self.now).await.unwrap().unwrap();
         }
     }
 }
@@ -159,7 +158,7 @@ async fn kept_mail_ends_on_time_through_clock_jumps_and_legal_holds() {
                 hour,
             );
             set_clock(&mut site, 1);
-            sweeper.tick(&site.admin, site.now).await.unwrap().unwrap();
+            sweeper.tick(site.admin.quota_services(), site.now).await.unwrap().unwrap();
             let after: UidSet = site.kept(ANN).await.iter().map(|message| message.uid).collect();
             for message in before {
                 let age = hour + 1 - deleted_at[message.uid.get() as usize - 1];

@@ -16,21 +16,17 @@ const USE: Setting<'static, String> = Setting::new("kept-mail", Codec::JSON);
 const IS_POSSIBLE: Setting<'static, bool> = Setting::new("kept-mail-possible", Codec::JSON);
 
 /// Makes the sweep look for kept mail from now on. Must precede whatever keeps it.
-pub(crate) async fn note_kept_mail(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+pub async fn note_kept_mail(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
     IS_POSSIBLE.update(directory, |_| Ok::<_, StoreError>(Some(true))).await.map(drop)
 }
 
 /// True if 0.5.0 has ever set a time for keeping deleted mail, or restored kept mail.
-pub(crate) async fn has_used_kept_mail(
-    directory: &dyn AccountDirectory,
-) -> Result<bool, StoreError> {
+pub async fn has_used_kept_mail(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
     Ok(USE.get(directory).await?.as_deref() == Some("begun"))
 }
 
 /// False if no account can have kept mail.
-pub(super) async fn may_have_kept_mail(
-    directory: &dyn AccountDirectory,
-) -> Result<bool, StoreError> {
+pub async fn may_have_kept_mail(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
     let level = directory.read(meta_query::cluster_settings()).await?.feature_level;
     Ok(level >= Feature::CommonDefaults.level()
         || USE.get(directory).await?.is_some()

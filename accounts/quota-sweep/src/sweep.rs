@@ -8,7 +8,9 @@
 use std::{collections::HashSet, sync::atomic::Ordering, time::Duration};
 
 use futures::future::BoxFuture;
-use mailrook_admin_api::{Finding, Severity};
+use mailrook_admin_types::{Finding, Severity};
+use mailrook_directory::sweep::{ShardTask, SweepError, run_on_shards};
+use mailrook_limits::quota::QuotaDefaults;
 use mailrook_limits::retention::{
     Autoexpunge, LegalHold, RetentionPolicy, expiry_clock::ExpiryClock,
 };
@@ -16,31 +18,29 @@ use mailrook_recovery_state::Permissions;
 use mailrook_shared_state::policies::PolicyCache;
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_SWEEP};
 use mailrook_store_api::{
-    SharedTables,
-    meta::{PolicyKind, PolicySubject},
+    DirectoryCalls, SharedTables,
+    meta::{PolicyKind, PolicySubject, meta_query},
     shard::RetentionState,
 };
 use mailrook_types::{Address, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{
+use crate::{
+    QuotaServices,
     autoexpunge::ExpiryRules,
     full_disks::{DiskRelief, FullDisks},
     kept_summary::KeptSummary,
     kept_use::may_have_kept_mail,
-    usage::{ShardTask, run_on_shards},
     visit::{PageConditions, Visit},
     warnings::NEARLY_FULL_PERCENT,
-};
-use crate::{
-    listing::AddressRange,
-    request_handler::{AdminError, RequestHandler},
 };
 
 /// Interval at which to call [`QuotaSweeper::tick`]: at most 100 accounts per second are visited.
 pub const QUOTA_SWEEP_TICK: Duration = Duration::from_secs(5);
 
+/// Number of accounts that one tick visits.
+const PAGE_ACCOUNTS: u32 = 500;
 /// Pause between two passes over all accounts, unless a setting changes.
 const PASS_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two passes that also expire mail.
@@ -56,7 +56,7 @@ const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 /// ever reach 100%.
 const FULL_PERCENT: u64 = 99;
 /// Maximum number of accounts that the summary names.
-pub(super) const NAMED_MAX: usize = 5;
+pub(crate) const NAMED_MAX: usize = 5;
 
 const KEY: &[u8] = b"sweep";
 const RECORD: Table<SweepRecord> = Table::new(QUOTA_SWEEP, Codec::JSON);
@@ -129,11 +129,11 @@ impl QuotaSweeper {
     /// and any error that keeps the sweep from advancing.
     pub fn tick<'a>(
         &'a mut self,
-        admin: &'a RequestHandler,
+        services: QuotaServices<'a>,
         now: Timestamp,
-    ) -> BoxFuture<'a, Option<Result<(), AdminError>>> {
+    ) -> BoxFuture<'a, Option<Result<(), SweepError>>> {
         Box::pin(async move {
-            let pass = match self.advance(admin, now).await {
+            let pass = match self.advance(services, now).await {
                 Ok(finished) => finished?,
                 Err(error) => return Some(Err(error)),
             };
@@ -145,7 +145,7 @@ impl QuotaSweeper {
                 }
                 return Some(Ok(()));
             };
-            Some(Err(AdminError::Unavailable(match pass.failed_accounts {
+            Some(Err(SweepError::Unavailable(match pass.failed_accounts {
                 1 => first,
                 count => format!("{first} ({count} accounts failed)"),
             })))
@@ -155,13 +155,13 @@ impl QuotaSweeper {
     /// Visits the next page of accounts. Returns the completed pass if that page was the last.
     async fn advance(
         &mut self,
-        admin: &RequestHandler,
+        services: QuotaServices<'_>,
         now: Timestamp,
-    ) -> Result<Option<Pass>, AdminError> {
-        if !self.is_due(admin, now).await? {
+    ) -> Result<Option<Pass>, SweepError> {
+        if !self.is_due(services, now).await? {
             return Ok(None);
         }
-        let before = RECORD.get(&*admin.tables, KEY).await?.unwrap_or_default();
+        let before = RECORD.get(services.tables, KEY).await?.unwrap_or_default();
         let mut pass = before.unfinished.clone().unwrap_or_else(|| Pass {
             expires_mail: (self.expired_at).is_none_or(|at| now.distance(at) >= EXPIRY_PAUSE),
             ..Pass::default()
@@ -169,11 +169,11 @@ impl QuotaSweeper {
         let mut record = before.clone();
         let kept = record.summary.kept.totals;
         match kept.messages > kept.held_messages {
-            true => self.check_disks(admin, now).await,
+            true => self.check_disks(services, now).await,
             false => (self.full_disks, self.disks_checked_at) = (None, None),
         }
         record.relief.observe(self.full_disks.as_ref(), now);
-        self.visit_page(admin, (&mut pass, &mut record.relief), now).await?;
+        self.visit_page(services, (&mut pass, &mut record.relief), now).await?;
         let is_finished = pass.after.is_none();
         record.unfinished = (!is_finished).then(|| pass.clone());
         if is_finished {
@@ -181,13 +181,17 @@ impl QuotaSweeper {
             record.relief.advance(pass.oldest_kept, now);
         }
         if record != before {
-            RECORD.put(KEY, &record, None).apply(&*admin.tables).await?;
+            RECORD.put(KEY, &record, None).apply(services.tables).await?;
         }
         Ok(is_finished.then_some(pass))
     }
 
-    async fn is_due(&mut self, admin: &RequestHandler, now: Timestamp) -> Result<bool, AdminError> {
-        let version = |kind: PolicyKind| admin.directory.setting(&kind.version_setting());
+    async fn is_due(
+        &mut self,
+        services: QuotaServices<'_>,
+        now: Timestamp,
+    ) -> Result<bool, SweepError> {
+        let version = |kind: PolicyKind| services.directory.setting(&kind.version_setting());
         let (quotas, ages, legal_holds) = futures::try_join!(
             version(PolicyKind::DEFAULT_QUOTA),
             version(PolicyKind::AUTOEXPUNGE),
@@ -202,33 +206,40 @@ impl QuotaSweeper {
     }
 
     /// Looks for full disks, at most once between two passes.
-    async fn check_disks(&mut self, admin: &RequestHandler, now: Timestamp) {
+    async fn check_disks(&mut self, services: QuotaServices<'_>, now: Timestamp) {
         if self.disks_checked_at.is_none_or(|at| now.distance(at) >= PASS_PAUSE) {
-            self.full_disks = FullDisks::of(&admin.host.cached_status().await);
+            self.full_disks = services.host.full_disks().await;
             self.disks_checked_at = Some(now);
         }
     }
 
     async fn visit_page(
         &self,
-        admin: &RequestHandler,
+        services: QuotaServices<'_>,
         (pass, relief): (&mut Pass, &mut DiskRelief),
         now: Timestamp,
-    ) -> Result<(), AdminError> {
+    ) -> Result<(), SweepError> {
         // In this order: rules from before a rename would miss the accounts under the new name.
-        let range = AddressRange { after: pass.after.clone(), ..AddressRange::default() };
-        let page = admin.quota_page(range).await?;
-        let rules = self.rules.get(&*admin.directory).await?;
-        let legal_holds = self.legal_holds.get(&*admin.directory).await?;
-        let built_in = Autoexpunge::built_in(&*admin.directory).await?;
+        let accounts =
+            |after, limit| services.directory.read(meta_query::accounts(None, after, limit));
+        let records = accounts(pass.after.clone(), PAGE_ACCOUNTS).await?;
+        let mut next = records.last().map(|last| last.address.clone());
+        if next.is_some() && accounts(next.clone(), 1).await?.is_empty() {
+            next = None;
+        }
+        let domains = records.iter().map(|of| of.address.domain.clone()).collect();
+        let defaults = QuotaDefaults::read(services.directory, domains).await?;
+        let rules = self.rules.get(services.directory).await?;
+        let legal_holds = self.legal_holds.get(services.directory).await?;
+        let built_in = Autoexpunge::built_in(services.directory).await?;
         let may_have_kept_mail =
-            rules.keeps_deleted() || may_have_kept_mail(&*admin.directory).await?;
+            rules.keeps_deleted() || may_have_kept_mail(services.directory).await?;
         let clock = match rules.is_empty() && !may_have_kept_mail {
-            true => ExpiryClock::stop(&*admin.tables).await.map(|()| None)?,
-            false => Some(ExpiryClock::advance(&*admin.tables, now).await?),
+            true => ExpiryClock::stop(services.tables).await.map(|()| None)?,
+            false => Some(ExpiryClock::advance(services.tables, now).await?),
         };
         // The other history may have legal holds.
-        let awaits_merge = !Permissions::read(&*admin.directory).await?.delete;
+        let awaits_merge = !Permissions::read(services.directory).await?.delete;
         pass.expires_mail &= !awaits_merge;
         let conditions = PageConditions {
             now,
@@ -242,14 +253,14 @@ impl QuotaSweeper {
         // A shard may still enforce a default that has been removed.
         let ever_had_defaults = self.versions[0].is_some();
         let mut visits = Vec::new();
-        for record in &page.records {
+        for record in &records {
             let has_own = record.quota_storage_bytes.is_some() || record.quota_messages.is_some();
             let has_legal_hold =
                 RetentionPolicy::owners(record).iter().any(|owner| legal_holds.contains(owner));
             visits.push(Visit {
                 page: &conditions,
                 record,
-                limit: (has_own || ever_had_defaults).then(|| page.defaults.limit(record)),
+                limit: (has_own || ever_had_defaults).then(|| defaults.limit(record)),
                 policy: RetentionPolicy { ages: rules.ages(record).or(built_in), has_legal_hold },
                 used_percent: None,
                 kept: RetentionState::default(),
@@ -257,12 +268,12 @@ impl QuotaSweeper {
                 expiring: Vec::new(),
             });
         }
-        let results = run_visits(admin, &mut visits, !awaits_merge).await;
+        let results = run_visits(services, &mut visits, !awaits_merge).await;
         for (visit, result) in visits.iter().zip(results) {
             pass.count(visit, result);
         }
         relief.ration_bytes = conditions.ration_bytes.load(Ordering::Relaxed);
-        pass.after = page.next;
+        pass.after = next;
         Ok(())
     }
 }
@@ -270,13 +281,13 @@ impl QuotaSweeper {
 /// Checks all accounts, and then `cleans` them. The short timeout of the checks reveals a silent shard,
 /// whose accounts then have nothing to clean.
 async fn run_visits(
-    admin: &RequestHandler,
+    services: QuotaServices<'_>,
     visits: &mut [Visit<'_>],
     cleans: bool,
-) -> Vec<Result<(), AdminError>> {
+) -> Vec<Result<(), SweepError>> {
     let mut checks: Vec<ShardTask<'_, ()>> = Vec::new();
     for visit in &mut *visits {
-        checks.push((visit.record.shard, Box::pin(visit.check(admin))));
+        checks.push((visit.record.shard, Box::pin(visit.check(services))));
     }
     let checked = run_on_shards(checks, CHECK_TIMEOUT).await;
     if !cleans {
@@ -284,14 +295,14 @@ async fn run_visits(
     }
     let mut cleanings: Vec<ShardTask<'_, ()>> = Vec::new();
     for visit in visits {
-        cleanings.push((visit.record.shard, Box::pin(visit.clean(admin))));
+        cleanings.push((visit.record.shard, Box::pin(visit.clean(services))));
     }
     let cleaned = run_on_shards(cleanings, CLEAN_TIMEOUT).await;
     checked.into_iter().zip(cleaned).map(|(checked, cleaned)| checked.and(cleaned)).collect()
 }
 
 impl Pass {
-    fn count(&mut self, visit: &Visit<'_>, result: Result<(), AdminError>) {
+    fn count(&mut self, visit: &Visit<'_>, result: Result<(), SweepError>) {
         let user = &visit.record.address;
         self.summary.count(user, visit.used_percent.unwrap_or(0));
         self.summary.kept.count(user, &visit.kept);
@@ -316,7 +327,7 @@ impl QuotaSummary {
     }
 
     /// Returns advice for `doctor`, if any account is short of space.
-    pub(crate) fn finding(&self, host: &Domain) -> Option<Finding> {
+    pub fn finding(&self, host: &Domain) -> Option<Finding> {
         let named: Vec<String> =
             (self.fullest.iter()).map(|(percent, user)| format!("{user} ({percent}%)")).collect();
         let named = named.join(", ");

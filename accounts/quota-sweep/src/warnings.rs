@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_config::ByteSize;
+use mailrook_directory::sweep::SweepError;
 use mailrook_mime::header_text;
 use mailrook_shared_state::{Codec, Table, table_ids::QUOTA_WARNINGS};
 use mailrook_store_api::{
@@ -18,11 +19,13 @@ use mailrook_types::{AccountId, Address, Flags, MailboxName, Timestamp};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::usage::{percent, used_percent};
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::{
+    QuotaServices,
+    quota::{percent, used_percent},
+};
 
 /// Usage from which an account is reported as nearly full, in percent.
-pub(super) const NEARLY_FULL_PERCENT: u64 = 95;
+pub(crate) const NEARLY_FULL_PERCENT: u64 = 95;
 /// Percentage points by which usage must fall below a threshold before its warning is repeated.
 const HYSTERESIS_PERCENT: u64 = 5;
 
@@ -73,15 +76,15 @@ impl Warned {
     }
 }
 
-impl RequestHandler {
+impl QuotaServices<'_> {
     /// Warns the user if usage has crossed a threshold since the last call on any node.
-    pub(super) async fn warn_of_quota(
+    pub(crate) async fn warn_of_quota(
         &self,
         record: &AccountRecord,
         usage: &QuotaUsage,
         now: Timestamp,
-    ) -> Result<(), AdminError> {
-        let row = WARNINGS.read(&*self.tables, &key(record.id)).await?;
+    ) -> Result<(), SweepError> {
+        let row = WARNINGS.read(self.tables, &key(record.id)).await?;
         let (before, mut stored) = (row.value.unwrap_or_default(), row.stored);
         let config = self.host.quota_config();
         let thresholds = [config.first_warning_percent, config.second_warning_percent];
@@ -108,10 +111,10 @@ impl RequestHandler {
         expected: Option<Vec<u8>>,
         state: Warned,
         now: Timestamp,
-    ) -> Result<bool, AdminError> {
+    ) -> Result<bool, SweepError> {
         let expires = Some(now.saturating_add(RECORD_LIFETIME));
         let change = WARNINGS.compare_and_put(&key(account), expected, &state, expires);
-        Ok(change.apply(&*self.tables).await?.is_written())
+        Ok(change.apply(self.tables).await?.is_written())
     }
 
     async fn store_warning(
@@ -119,7 +122,7 @@ impl RequestHandler {
         record: &AccountRecord,
         usage: &QuotaUsage,
         state: Warned,
-    ) -> Result<(), AdminError> {
+    ) -> Result<(), SweepError> {
         let inbox = MailboxRef::Name(MailboxName::inbox());
         let Some(inbox) = self.mailstore.status(record.id, inbox).await? else {
             // The account was removed.
@@ -138,7 +141,7 @@ impl RequestHandler {
             messages: vec![RestoredMessage::new(uid, message, Flags::default(), time)],
         };
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let outcome = (self.mailstore).adopt(&mut sequence, record.id, request);
+        let outcome = self.mailstore.adopt(&mut sequence, record.id, request);
         let why = match outcome.await? {
             Ok(added) if !added.outcomes.contains(&AdoptionOutcome::UidUnavailable) => {
                 info!(user = %record.address, threshold, "stored a quota warning");
@@ -147,7 +150,7 @@ impl RequestHandler {
             Ok(_) => "INBOX has no UID left".to_owned(),
             Err(refusal) => refusal.to_string(),
         };
-        Err(AdminError::Refused(format!("cannot store a quota warning: {why}")))
+        Err(SweepError::Refused(format!("cannot store a quota warning: {why}")))
     }
 }
 

@@ -5,17 +5,17 @@ use mailrook_types::Timestamp;
 
 /// Limits on an account's kept mail.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct KeptLimits {
+pub(crate) struct KeptLimits {
     /// Mail that was deleted before this time has reached its age.
-    pub(super) cutoff: Timestamp,
-    pub(super) quota: QuotaLimit,
+    pub(crate) cutoff: Timestamp,
+    pub(crate) quota: QuotaLimit,
     /// Mail that was deleted up to this time makes room on a full disk.
-    pub(super) disk_cutoff: Option<Timestamp>,
+    pub(crate) disk_cutoff: Option<Timestamp>,
 }
 
 /// Reason why a kept message ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum EndReason {
+pub(crate) enum EndReason {
     /// Only a legal hold keeps such a message.
     NoLegalHold,
     Age,
@@ -26,7 +26,7 @@ pub(super) enum EndReason {
 impl KeptLimits {
     /// Judges the next message in the order of deletion. `left` has the totals without the earlier
     /// messages that end.
-    pub(super) fn end_reason(
+    pub(crate) fn end_reason(
         &self,
         message: &KeptMessage,
         left: &RetentionState,
@@ -40,7 +40,7 @@ impl KeptLimits {
         reasons.into_iter().find_map(|(reason, applies)| applies.then_some(reason))
     }
 
-    pub(super) fn exceeds_quota(&self, kept: &RetentionState) -> bool {
+    pub(crate) fn exceeds_quota(&self, kept: &RetentionState) -> bool {
         self.quota.storage_bytes.is_some_and(|limit| kept.bytes > limit)
             || self.quota.messages.is_some_and(|limit| kept.messages > limit)
     }

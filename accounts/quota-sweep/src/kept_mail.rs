@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use mailrook_directory::sweep::SweepError;
 use mailrook_limits::retention::{Autoexpunge, RetentionPolicy, age, apply_retention};
 use mailrook_recovery_state::Permissions;
 use mailrook_store_api::{
@@ -12,26 +13,26 @@ use mailrook_store_api::{
 use mailrook_types::{BatchSize, MessageId, Timestamp, Uid, UidSet};
 use tracing::info;
 
-use super::{
+use crate::{
+    QuotaServices,
     autoexpunge::{BATCH_MESSAGES, FIRST_BATCH_MESSAGES},
     kept_limits::{EndReason, KeptLimits},
     kept_notes::KeptNotes,
     visit::Visit,
 };
-use crate::request_handler::{AdminError, RequestHandler};
 
 /// Time by which a correct date may lie after the start of the visit.
 const DATE_TOLERANCE: Duration = Duration::from_secs(3_600);
 /// Interval at which all kept mail is read, to find wrong dates behind younger messages.
 const REVIEW_HOURS: u64 = 24;
 
-impl RequestHandler {
+impl QuotaServices<'_> {
     /// Returns an account's retention, after correcting it unless it matches `policy`.
-    pub(super) async fn repair_retention(
+    pub(crate) async fn repair_retention(
         &self,
         record: &AccountRecord,
         policy: RetentionPolicy,
-    ) -> Result<Option<RetentionState>, AdminError> {
+    ) -> Result<Option<RetentionState>, SweepError> {
         let read = self.mailstore.read_account(record.id, retention_call::state(record.id));
         let Some(state) = read.await? else {
             return Ok(None);
@@ -39,23 +40,26 @@ impl RequestHandler {
         let lifts_legal_hold = state.retention.has_legal_hold && !policy.has_legal_hold;
         if policy.retention(&state) == state.retention
             || self.is_changing_domain(record).await?
-            || (lifts_legal_hold && !Permissions::read(&*self.directory).await?.delete)
+            || (lifts_legal_hold && !Permissions::read(self.directory).await?.delete)
         {
             return Ok(Some(state));
         }
-        Ok(apply_retention(&*self.directory, &*self.mailstore, record.id).await?)
+        Ok(apply_retention(self.directory, self.mailstore, record.id).await?)
     }
 
     /// Gives an account's shard the current settings.
-    pub(super) async fn follow_retention(&self, record: &AccountRecord) -> Result<(), AdminError> {
-        let policy = RetentionPolicy::read(&*self.directory, record).await?;
+    pub async fn follow_retention(&self, record: &AccountRecord) -> Result<(), SweepError> {
+        let policy = RetentionPolicy::read(self.directory, record).await?;
         self.repair_retention(record, policy).await.map(drop)
     }
 }
 
 impl Visit<'_> {
     /// Ends the kept mail that is beyond its limits.
-    pub(super) async fn end_kept_mail(&mut self, admin: &RequestHandler) -> Result<(), AdminError> {
+    pub(crate) async fn end_kept_mail(
+        &mut self,
+        services: QuotaServices<'_>,
+    ) -> Result<(), SweepError> {
         let (account, page, state) = (self.record.id, self.page, self.kept);
         if state.messages == 0 || state.retention.has_legal_hold || self.policy.has_legal_hold {
             return Ok(());
@@ -76,11 +80,11 @@ impl Visit<'_> {
         };
         let is_short = limits.exceeds_quota(&state) || page.needs_space(self.record.shard);
         if !(page.expires_mail || keep_deleted.is_zero() || is_short)
-            || admin.is_changing_domain(self.record).await?
+            || services.is_changing_domain(self.record).await?
         {
             return Ok(());
         }
-        let before = KeptNotes::read(&*admin.tables, account).await?;
+        let before = KeptNotes::read(services.tables, account).await?;
         let mut notes =
             KeptNotes { reviewed_changes: state.version.saturating_sub(1), ..before.clone() };
         notes.sightings.retain(|(_, seen)| *seen <= page.now.saturating_add(DATE_TOLERANCE));
@@ -88,15 +92,15 @@ impl Visit<'_> {
         // After a legal hold, the mail that only it has kept may be anywhere. That mail goes first.
         let needs_review = notes.reviewed_changes != before.reviewed_changes
             || (page.expires_mail && hour % REVIEW_HOURS == account.0 % REVIEW_HOURS);
-        if needs_review && !self.scan(admin, by_age, &mut notes, true).await? {
+        if needs_review && !self.scan(services, by_age, &mut notes, true).await? {
             return Ok(());
         }
-        if !self.scan(admin, limits, &mut notes, false).await? {
+        if !self.scan(services, limits, &mut notes, false).await? {
             return Ok(());
         }
         notes.sightings.retain(|(_, seen)| *seen >= cutoff);
         if notes != before {
-            notes.write(&*admin.tables, account, page.now).await?;
+            notes.write(services.tables, account, page.now).await?;
         }
         Ok(())
     }
@@ -105,11 +109,11 @@ impl Visit<'_> {
     /// false if the account's mail may not be ended now.
     async fn scan(
         &mut self,
-        admin: &RequestHandler,
+        services: QuotaServices<'_>,
         limits: KeptLimits,
         notes: &mut KeptNotes,
         reads_all: bool,
-    ) -> Result<bool, AdminError> {
+    ) -> Result<bool, SweepError> {
         let (record, page) = (self.record, self.page);
         let now = page.now.saturating_add(DATE_TOLERANCE);
         let (mut first, mut limit) = (Some(Uid::MIN), FIRST_BATCH_MESSAGES.get_u32());
@@ -119,14 +123,14 @@ impl Visit<'_> {
             let read =
                 retention_call::messages(record.id, UidSet::from_range(from..=Uid::MAX), limit);
             let mut batch =
-                admin.mailstore.read_account(record.id, read).await?.unwrap_or_default();
+                services.mailstore.read_account(record.id, read).await?.unwrap_or_default();
             batch.truncate(usize::try_from(unread).unwrap_or(usize::MAX));
             (first, unread) = (None, unread - batch.len() as u64);
             limit = BatchSize::new(BATCH_MESSAGES as usize).get_u32();
             if limits.exceeds_quota(&self.kept) {
                 // The user may have restored mail since, or another node may have ended some.
                 let read =
-                    admin.mailstore.read_account(record.id, retention_call::state(record.id));
+                    services.mailstore.read_account(record.id, retention_call::state(record.id));
                 self.kept = read.await?.unwrap_or_default();
             }
             let (mut left, mut ending, mut reasons) = (self.kept, Vec::new(), BTreeSet::new());
@@ -150,7 +154,7 @@ impl Visit<'_> {
                 reasons.insert(reason);
             }
             if !ending.is_empty() {
-                let Some(messages) = self.end_messages(admin, ending).await? else {
+                let Some(messages) = self.end_messages(services, ending).await? else {
                     return Ok(false);
                 };
                 info!(user = %record.address, messages, ?reasons, "ended kept mail");
@@ -163,21 +167,21 @@ impl Visit<'_> {
     /// Ends messages, and returns their number; `None` if the directory no longer allows it.
     async fn end_messages(
         &self,
-        admin: &RequestHandler,
+        services: QuotaServices<'_>,
         messages: Vec<MessageId>,
-    ) -> Result<Option<u64>, AdminError> {
-        let (record, directory) = (self.record, &*admin.directory);
+    ) -> Result<Option<u64>, SweepError> {
+        let (record, directory) = (self.record, services.directory);
         if RetentionPolicy::read(directory, record).await? != self.policy
-            || admin.is_changing_domain(record).await?
+            || services.is_changing_domain(record).await?
         {
             return Ok(None);
         }
-        let mut sequence = admin.mailstore.open_operation_sequence().await?;
+        let mut sequence = services.mailstore.open_operation_sequence().await?;
         let end = retention_call::end(messages);
-        match admin.mailstore.write_account(&mut sequence, record.id, end).await? {
+        match services.mailstore.write_account(&mut sequence, record.id, end).await? {
             Ok(ended) => Ok(Some(ended)),
             Err(CommandRefusal::NoSuchAccount) => Ok(None),
-            Err(refusal) => Err(AdminError::Refused(format!("cannot end kept mail: {refusal}"))),
+            Err(refusal) => Err(SweepError::Refused(format!("cannot end kept mail: {refusal}"))),
         }
     }
 }

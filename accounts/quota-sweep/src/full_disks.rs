@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use mailrook_admin_api::ServerStatus;
 use mailrook_types::{ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -22,59 +21,36 @@ const AGE_STEPS: u32 = 4;
 
 /// Disks that have reached their reserve.
 #[derive(Clone, Debug)]
-pub(super) struct FullDisks {
+pub struct FullDisks {
     /// Shards on them; `None` on a standalone server, which has all.
-    shards: Option<BTreeSet<u32>>,
+    pub shards: Option<BTreeSet<u32>>,
     /// Size of those shards.
-    stored_bytes: u64,
+    pub stored_bytes: u64,
     /// Space that the fullest disk lacks until it accepts mail again.
-    missing_bytes: u64,
+    pub missing_bytes: u64,
 }
 
 /// Progress of making room. It is stored, because full nodes pass their leaderships on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct DiskRelief {
+pub(crate) struct DiskRelief {
     /// Time of the last ration, and the space that was missing then.
     last_ration: Option<(Timestamp, u64)>,
     /// Size of the kept mail that may still end.
-    pub(super) ration_bytes: u64,
+    pub(crate) ration_bytes: u64,
     /// Mail that was deleted up to this time may end.
-    pub(super) cutoff: Option<Timestamp>,
+    pub(crate) cutoff: Option<Timestamp>,
 }
 
 impl FullDisks {
-    /// Finds the full disks, if there are any. Other nodes are taken to have this node's reserve.
-    pub(super) fn of(status: &ServerStatus) -> Option<FullDisks> {
-        let resume_bytes = status.node["disk_resume_bytes"].as_u64().unwrap_or(0);
-        let Some(cluster) = &status.cluster else {
-            let is_full = status.node["disk_full"] == true && status.cluster_unreached.is_none();
-            let replicas = status.node["disk_usage"]["replica_bytes"].as_object();
-            let sizes = replicas.into_iter().flatten().filter_map(|(_, bytes)| bytes.as_u64());
-            let free_bytes = status.node["disk_free_bytes"].as_u64().filter(|_| is_full)?;
-            let missing_bytes = resume_bytes.saturating_sub(free_bytes);
-            return Some(FullDisks { shards: None, stored_bytes: sizes.sum(), missing_bytes });
-        };
-        let full = || cluster.nodes.iter().filter(|node| node.disk_full);
-        let is_full = |name: &String| full().any(|node| node.name == *name);
-        let mut groups = Vec::from_iter(&cluster.groups);
-        groups.retain(|group| group.voters.iter().chain(&group.learners).any(is_full));
-        let free_bytes = full().filter_map(|node| node.disk_free_bytes).min()?;
-        Some(FullDisks {
-            shards: Some(groups.iter().map(|group| group.shard).collect()),
-            stored_bytes: groups.iter().filter_map(|group| group.bytes).sum(),
-            missing_bytes: resume_bytes.saturating_sub(free_bytes),
-        })
-    }
-
-    pub(super) fn has_shard(&self, shard: ShardId) -> bool {
+    pub(crate) fn has_shard(&self, shard: ShardId) -> bool {
         self.shards.as_ref().is_none_or(|shards| shards.contains(&shard.0))
     }
 }
 
 impl DiskRelief {
     /// Grants the next ration if it is due, unless space is already coming back.
-    pub(super) fn observe(&mut self, disks: Option<&FullDisks>, now: Timestamp) {
+    pub(crate) fn observe(&mut self, disks: Option<&FullDisks>, now: Timestamp) {
         self.last_ration.take_if(|(at, _)| disks.is_none() && now.distance(*at) >= RATION_INTERVAL);
         let Some(&FullDisks { stored_bytes, missing_bytes, .. }) = disks else {
             self.ration_bytes = 0;
@@ -93,7 +69,7 @@ impl DiskRelief {
     }
 
     /// Sets the cutoff of the next pass from the oldest mail that this one has left.
-    pub(super) fn advance(&mut self, oldest: Option<Timestamp>, now: Timestamp) {
+    pub(crate) fn advance(&mut self, oldest: Option<Timestamp>, now: Timestamp) {
         let step = |oldest: Timestamp| now.saturating_since(oldest) / AGE_STEPS;
         self.cutoff = oldest.map(|oldest| oldest.saturating_add(step(oldest)));
     }

@@ -17,23 +17,23 @@ const SIGHTINGS_MAX: usize = 32;
 /// Notes on one account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct KeptNotes {
+pub(crate) struct KeptNotes {
     /// Number of changes of the account's retention when all its kept mail was last read.
-    pub(super) reviewed_changes: u64,
+    pub(crate) reviewed_changes: u64,
     /// Times by which the messages up to a UID were already kept, although a wrong clock has dated
     /// them later. Both ascend.
-    pub(super) sightings: Vec<(Uid, Timestamp)>,
+    pub(crate) sightings: Vec<(Uid, Timestamp)>,
 }
 
 impl KeptNotes {
-    pub(super) async fn read(
+    pub(crate) async fn read(
         tables: &dyn SharedTables,
         account: AccountId,
     ) -> Result<KeptNotes, StoreError> {
         Ok(NOTES.get(tables, &key(account)).await?.unwrap_or_default())
     }
 
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &self,
         tables: &dyn SharedTables,
         account: AccountId,
@@ -45,7 +45,7 @@ impl KeptNotes {
     }
 
     /// Returns the latest time at which a message can have been deleted, which is at most `now`.
-    pub(super) fn deleted_by(&mut self, message: &KeptMessage, now: Timestamp) -> Timestamp {
+    pub(crate) fn deleted_by(&mut self, message: &KeptMessage, now: Timestamp) -> Timestamp {
         if let Some((_, seen)) = self.sightings.iter().find(|(uid, _)| *uid >= message.uid) {
             return message.deleted.min(*seen);
         }

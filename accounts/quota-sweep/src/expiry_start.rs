@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use mailrook_limits::special_use::SpecialUseChange;
 use mailrook_shared_state::{Codec, Table, table_ids::EXPIRY_STARTS};
-use mailrook_store_api::{SharedTables, shard::MailboxInfo};
+use mailrook_store_api::{SharedTables, StoreError, shard::MailboxInfo};
 use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};
-
-use crate::request_handler::AdminError;
 
 const STARTS: Table<ExpiryStarts> = Table::new(EXPIRY_STARTS, Codec::JSON);
 
@@ -26,7 +24,7 @@ const DEFAULTS: [Holder; 2] = [
 
 /// Trash and Junk of one account.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct ExpiryStarts {
+pub(crate) struct ExpiryStarts {
     holders: [Holder; 2],
     /// Mailboxes that were Trash or Junk, and the times at which that ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -43,12 +41,12 @@ struct Holder {
 
 impl ExpiryStarts {
     /// Reads the account's record, and brings it up to date with its mailboxes.
-    pub(super) async fn observe(
+    pub(crate) async fn observe(
         tables: &dyn SharedTables,
         account: AccountId,
         mailboxes: &[MailboxInfo],
         now: Timestamp,
-    ) -> Result<ExpiryStarts, AdminError> {
+    ) -> Result<ExpiryStarts, StoreError> {
         let key = account.0.to_be_bytes();
         let before = STARTS.get(tables, &key).await?.unwrap_or(ExpiryStarts {
             holders: DEFAULTS,
@@ -92,7 +90,7 @@ impl ExpiryStarts {
     }
 
     /// True unless the mailbox became or ceased to be Trash or Junk since `cutoff`.
-    pub(super) fn is_before(&self, mailbox: MailboxId, cutoff: Timestamp) -> bool {
+    pub(crate) fn is_before(&self, mailbox: MailboxId, cutoff: Timestamp) -> bool {
         self.holders.iter().all(|of| of.mailbox != Some(mailbox) || of.since < cutoff)
             && self.former.iter().all(|(former, since)| *former != mailbox || *since < cutoff)
     }
