@@ -1,8 +1,8 @@
 //! Housekeeping jobs, which remove expired data and complete what another node left unfinished.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
-use mailrook_admin_api::AdminRequest;
+use futures::{FutureExt, future::BoxFuture};
 use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
@@ -12,21 +12,21 @@ use mailrook_admin_server::{
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
-use mailrook_control::{Reconciler, UnreconciledAccounts};
 use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_quota_sweep::{QUOTA_SWEEP_TICK, QuotaSweeper};
+use mailrook_recovery_state::prune_staged;
 use mailrook_sender::{
     QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK, UndeliverableExpiry, measure_quarantine,
 };
-use mailrook_store_api::{StoreError, StoreFuture};
+use mailrook_store_api::StoreError;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
 use mailrook_types::{ShardId, Timestamp, millis};
 
 use super::load_metrics::purge_backlog;
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::{RunningServer, scheduled_mail::ScheduledMailboxes};
 
@@ -50,11 +50,15 @@ const REPLICA_COUNT_TICK: Duration = Duration::from_secs(5);
 /// restore it until then.
 const PURGE_TICK: Duration = Duration::from_secs(1);
 
-/// Interval between checks for a recovery. It is short, because an account's older copy is served
-/// until then.
-const RECONCILE_TICK: Duration = Duration::from_secs(1);
-
 const ACCOUNT_REMOVAL: &str = "account-removal";
+
+/// Context of the jobs that only the leader of the meta group runs.
+#[derive(Clone)]
+struct Leader {
+    running: Arc<RunningServer>,
+    client: StoreClient,
+    admin: RequestHandler,
+}
 
 /// Starts the housekeeping jobs.
 pub(super) fn start(
@@ -63,10 +67,6 @@ pub(super) fn start(
     client: &StoreClient,
     admin: &RequestHandler,
 ) {
-    let on_leader = |interval| {
-        let running = Arc::clone(running);
-        Schedule::every(interval).only_if(move || leads_meta_group(&running))
-    };
     jobs.spawn(ACCOUNT_REMOVAL, client.clone(), |client| Box::pin(complete_removals(client)));
     jobs.spawn_periodic(
         "data-expiry",
@@ -86,109 +86,90 @@ pub(super) fn start(
         Arc::clone(running),
         |running| Box::pin(check_quarantine(running)),
     );
-    jobs.spawn_periodic("undo-send", on_leader(UNDO_CHECK_INTERVAL), client.clone(), |client| {
-        complete_interrupted_undos(client, client)
-    });
-    jobs.spawn_periodic(
-        "scheduled-mail",
-        on_leader(UNDO_CHECK_INTERVAL),
-        ScheduledMailboxes(client.clone()),
-        |mailboxes| Box::pin(mailboxes.sweep()),
-    );
-    jobs.spawn_periodic("staged-accounts", on_leader(EVERY), client.clone(), |client| {
-        Box::pin(mailrook_recovery_state::prune_staged(client))
-    });
-    jobs.spawn_stateful(
-        "reconcile",
-        on_leader(RECONCILE_TICK),
-        (client.clone(), admin.clone()),
-        |(client, admin), left: &mut UnreconciledAccounts| {
-            Box::pin(async move { Some(reconcile(client, admin, left).await) })
-        },
-    );
-    jobs.spawn_periodic("rule-expiry", on_leader(RULE_EXPIRY_TICK), admin.clone(), |admin| {
-        admin.remove_expired_rules()
-    });
-    jobs.spawn_periodic(
-        "undeliverable-expiry",
-        on_leader(UNDELIVERABLE_EXPIRY_TICK),
-        (Arc::clone(running), client.clone()),
-        |(running, client)| Box::pin(expire_undeliverable(running, client)),
-    );
-    jobs.spawn_periodic(
-        "quarantine-limit",
-        on_leader(QUARANTINE_TICK),
-        (Arc::clone(running), client.clone()),
-        |(running, client)| {
-            let bytes_max = running.config.read().outgoing.quarantine_size_max.0;
-            measure_quarantine(client, client, bytes_max)
-        },
-    );
-    jobs.spawn_periodic(
-        "hold-review",
-        on_leader(HOLD_REVIEW_TICK),
-        (Arc::clone(running), admin.clone()),
-        |(running, admin)| {
-            let bytes_max = running.config.read().outgoing.undeliverable_size_max.0;
-            admin.review_held_mail(confirmed_now(), bytes_max)
-        },
-    );
-    jobs.spawn_periodic(
-        "report-collection",
-        on_leader(REPORT_COLLECTION_TICK),
-        admin.clone(),
-        |admin| admin.collect_reports(),
-    );
-    jobs.spawn_periodic("dkim-rotation", on_leader(DKIM_ROTATION_TICK), admin.clone(), |admin| {
-        admin.rotate_dkim_keys()
-    });
-    jobs.spawn_periodic(
-        "forwarding-binding",
-        on_leader(FORWARDING_SWEEP_TICK),
-        admin.clone(),
-        |admin| admin.bind_forwardings(),
-    );
     jobs.spawn_periodic(
         "node-addresses",
         Schedule::every(NODE_ADDRESSES_TICK),
         admin.clone(),
         |admin| admin.publish_site_addresses(),
     );
-    jobs.spawn_stateful(
-        "subscription-binding",
-        on_leader(SUBSCRIPTION_SWEEP_TICK),
-        admin.clone(),
-        |admin, is_done: &mut bool| Box::pin(bind_subscriptions(admin, is_done)),
-    );
-    jobs.spawn_stateful(
-        "quota-sweep",
-        on_leader(QUOTA_SWEEP_TICK),
-        admin.clone(),
-        |admin, sweeper: &mut QuotaSweeper| sweeper.tick(admin.quota_services(), Timestamp::now()),
-    );
-    jobs.spawn_stateful(
-        "feature-level",
-        on_leader(UPGRADE_TICK),
-        Arc::clone(running),
-        |running, timer: &mut UpgradeTimer| {
-            Box::pin(async move { Some(running.upgrade()?.tick(timer).await) })
-        },
-    );
-    if (running.store.read().as_ref()).is_some_and(|store| store.cluster.is_some()) {
-        jobs.spawn_periodic(
-            "replica-count",
-            on_leader(REPLICA_COUNT_TICK),
-            admin.clone(),
-            |admin| Box::pin(admin.restore_replica_count()),
+    Leader { running: Arc::clone(running), client: client.clone(), admin: admin.clone() }
+        .start(jobs);
+}
+
+impl Leader {
+    fn start(&self, jobs: &mut Supervisor) {
+        self.spawn(jobs, "undo-send", UNDO_CHECK_INTERVAL, |it| {
+            complete_interrupted_undos(&it.client, &it.client)
+        });
+        self.spawn(jobs, "scheduled-mail", UNDO_CHECK_INTERVAL, |it| {
+            Box::pin(async { ScheduledMailboxes(it.client.clone()).sweep().await })
+        });
+        self.spawn(jobs, "staged-accounts", EVERY, |it| Box::pin(prune_staged(&it.client)));
+        self.spawn(jobs, "rule-expiry", RULE_EXPIRY_TICK, |it| it.admin.remove_expired_rules());
+        self.spawn(jobs, "undeliverable-expiry", UNDELIVERABLE_EXPIRY_TICK, |it| {
+            Box::pin(expire_undeliverable(&it.running, &it.client))
+        });
+        self.spawn(jobs, "quarantine-limit", QUARANTINE_TICK, |it| {
+            let bytes_max = it.running.config.read().outgoing.quarantine_size_max.0;
+            measure_quarantine(&it.client, &it.client, bytes_max)
+        });
+        self.spawn(jobs, "hold-review", HOLD_REVIEW_TICK, |it| {
+            let bytes_max = it.running.config.read().outgoing.undeliverable_size_max.0;
+            it.admin.review_held_mail(confirmed_now(), bytes_max)
+        });
+        self.spawn(jobs, "report-collection", REPORT_COLLECTION_TICK, |it| {
+            it.admin.collect_reports()
+        });
+        self.spawn(jobs, "dkim-rotation", DKIM_ROTATION_TICK, |it| it.admin.rotate_dkim_keys());
+        self.spawn(jobs, "forwarding-binding", FORWARDING_SWEEP_TICK, |it| {
+            it.admin.bind_forwardings()
+        });
+        jobs.spawn_stateful(
+            "subscription-binding",
+            self.every(SUBSCRIPTION_SWEEP_TICK),
+            self.clone(),
+            |it, is_done| Box::pin(bind_subscriptions(&it.admin, is_done)),
         );
         jobs.spawn_stateful(
-            "auto-rebalance",
-            on_leader(AUTO_REBALANCE_TICK),
-            admin.clone(),
-            |admin, rebalancer: &mut AutoRebalancer| {
-                Box::pin(async move { Some(rebalancer.tick(admin).await) })
+            "quota-sweep",
+            self.every(QUOTA_SWEEP_TICK),
+            self.clone(),
+            |it, sweeper| QuotaSweeper::tick(sweeper, it.admin.quota_services(), Timestamp::now()),
+        );
+        jobs.spawn_stateful(
+            "feature-level",
+            self.every(UPGRADE_TICK),
+            self.clone(),
+            |it, timer: &mut UpgradeTimer| {
+                Box::pin(async move { Some(it.running.upgrade()?.tick(timer).await) })
             },
         );
+        if (self.running.store.read().as_ref()).is_some_and(|store| store.cluster.is_some()) {
+            self.spawn(jobs, "replica-count", REPLICA_COUNT_TICK, |it| {
+                Box::pin(it.admin.restore_replica_count())
+            });
+            jobs.spawn_stateful(
+                "auto-rebalance",
+                self.every(AUTO_REBALANCE_TICK),
+                self.clone(),
+                |it, rebalancer| Box::pin(AutoRebalancer::tick(rebalancer, &it.admin).map(Some)),
+            );
+        }
+    }
+
+    fn spawn<E: Display + 'static>(
+        &self,
+        jobs: &mut Supervisor,
+        name: &'static str,
+        interval: Duration,
+        run: fn(&Leader) -> BoxFuture<'_, Result<(), E>>,
+    ) {
+        jobs.spawn_periodic(name, self.every(interval), self.clone(), run);
+    }
+
+    fn every(&self, interval: Duration) -> Schedule {
+        let running = Arc::clone(&self.running);
+        Schedule::every(interval).only_if(move || leads_meta_group(&running))
     }
 }
 
@@ -211,27 +192,6 @@ async fn bind_subscriptions(
 /// Hides a failure that `status` already reports as an unavailable shard.
 fn unless_unavailable(result: Result<(), AdminError>) -> Option<Result<(), AdminError>> {
     (!matches!(result, Err(AdminError::Unavailable(_)))).then_some(result)
-}
-
-/// Reconciles the groups after a recovery.
-async fn reconcile<'a>(
-    client: &'a StoreClient,
-    admin: &'a RequestHandler,
-    left: &mut UnreconciledAccounts,
-) -> Result<(), StoreError> {
-    let remove = move |address| -> StoreFuture<'a, ()> {
-        Box::pin(async move {
-            match admin.handle(AdminRequest::AccountRemove { address, alias_to: Vec::new() }).await
-            {
-                Err(AdminError::Unavailable(cause)) => return Err(StoreError::Unavailable(cause)),
-                Err(error) => warn!(%error, "cannot remove an account that its shard has erased"),
-                Ok(_) => {}
-            }
-            Ok(())
-        })
-    };
-    let (directory, shards) = (Arc::new(client.clone()), Arc::new(client.clone()));
-    Reconciler { directory, shards, mailstore: client, remove: &remove }.run(left).await
 }
 
 async fn check_quarantine(running: &RunningServer) -> std::io::Result<()> {

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use mailrook_admin_api::{Finding, Severity};
 use mailrook_directory::disablement::Disablement;
-use mailrook_store_api::meta::{AccountRecord, RecipientResolution};
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{AccountRecord, RecipientResolution, meta_list},
+};
 use mailrook_types::{Address, Domain};
 use tokio::time::timeout;
 
-use crate::request_handler::{AdminError, PAGE, RequestHandler};
+use crate::request_handler::{AdminError, RequestHandler};
 
 /// Time limit of the search, well within the deadline of a `doctor` request.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
@@ -59,14 +62,8 @@ impl RequestHandler {
         domain: &Domain,
         findings: &mut Vec<Finding>,
     ) -> Result<bool, AdminError> {
-        let mut after = None;
-        loop {
-            let page = self.account_records(Some(domain.clone()), after, PAGE);
-            let mut records = page.await?;
-            let Some(last) = records.last() else {
-                return Ok(true);
-            };
-            after = Some(last.address.clone());
+        let mut pages = self.directory.list(meta_list::accounts(Some(domain.clone())));
+        while let Some(mut records) = pages.next_page().await? {
             records.retain(|record| !record.enabled);
             for record in &records {
                 if findings.len() == REPORTED_MAX {
@@ -75,6 +72,7 @@ impl RequestHandler {
                 findings.extend(self.disabled_forwarding(record).await?);
             }
         }
+        Ok(true)
     }
 
     async fn disabled_forwarding(
