@@ -6,9 +6,9 @@
 use std::{fs, io, sync::Arc};
 
 use mailrook_admin_host::AdminError;
-use mailrook_admin_server::prepare_name_sweep;
 use mailrook_cluster::{replace_file, simulation::run_blocking};
 use mailrook_control::{ClusterState, fetch_cluster_state, node_records};
+use mailrook_sieve_store::prepare_name_sweep;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls as _, StoreError,
     meta::{

@@ -109,12 +109,6 @@ impl From<DkimKeyError> for AdminError {
 
 impl From<SieveError> for AdminError {
     fn from(error: SieveError) -> AdminError {
-        match error {
-            SieveError::Store(error) => error.into(),
-            SieveError::InvalidScript(errors) | SieveError::RefusedRedirect(errors, _) => {
-                AdminError::Refused(format!("the script is invalid:\n{errors}"))
-            }
-            other => AdminError::Refused(other.to_string()),
-        }
+        SweepError::from(error).into()
     }
 }

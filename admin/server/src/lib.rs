@@ -97,10 +97,7 @@ pub use doctor::ExaminationInput;
 pub use drafts::Drafts;
 pub use http::{CONSOLE_SIGN_ON_CALLBACK_PATH, admin_router, serve_admin_connection};
 pub use journal::journal_backlog;
-pub use lifecycle::{
-    AddressHolds, FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK, prepare_name_sweep,
-    unfinished_renames,
-};
+pub use lifecycle::{AddressHolds, unfinished_renames};
 pub use mailrook_auth::{
     AccountBindings, BoundSetting, account_of_ldap_master, has_lesser_password,
 };

@@ -7,19 +7,19 @@ mod disabled_forwardings;
 mod domain_rename;
 mod domain_uses;
 mod former_addresses;
-mod forwarding_sweep;
 mod forwardings;
 mod named_addresses;
 mod offboarding;
 mod queued_mail;
 mod references;
-mod subscription_sweep;
 mod unfinished_renames;
 
 use mailrook_admin_api::{
-    AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest, RESTORE_STAGING_PREFIX,
+    AdminReply, AdminRequest, DomainAliasChange, LifecycleReply, LifecycleRequest,
+    RESTORE_STAGING_PREFIX,
 };
 use mailrook_directory::subaddress::subaddress_owner;
+use mailrook_sieve_store::{NameSweep, request_forwarding_sweep};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{DomainRecord, MetaCommand, MetaRefusal},
@@ -28,18 +28,33 @@ use mailrook_types::{Address, Domain};
 
 #[cfg(test)]
 pub(crate) use self::unfinished_renames::RENAMES;
-pub use self::{
-    address_holds::AddressHolds,
-    forwarding_sweep::FORWARDING_SWEEP_TICK,
-    subscription_sweep::{SUBSCRIPTION_SWEEP_TICK, prepare_name_sweep},
-    unfinished_renames::unfinished_renames,
-};
+pub use self::{address_holds::AddressHolds, unfinished_renames::unfinished_renames};
 use crate::{
     operator::Operator,
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
 impl RequestHandler {
+    /// Returns the sweep that binds the names in subscriptions and scripts.
+    pub fn name_sweep(&self) -> NameSweep<'_> {
+        NameSweep { sieve: &self.sieve, directory: &*self.directory, tables: &*self.tables }
+    }
+
+    /// Sweeps before a request that takes an account's address away, while names may be unbound.
+    pub(crate) async fn bind_names_before(&self, request: &AdminRequest) -> Result<(), AdminError> {
+        let needs_sweep = matches!(
+            request,
+            AdminRequest::AccountRemove { .. }
+                | AdminRequest::Lifecycle(
+                    LifecycleRequest::AccountRename { .. } | LifecycleRequest::DomainRename { .. }
+                )
+        );
+        if needs_sweep {
+            self.name_sweep().run_if_unbound().await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn handle_lifecycle(
         &self,
         by: Operator<'_>,
@@ -62,7 +77,8 @@ impl RequestHandler {
                 let is_restored = from.local.as_str().starts_with(RESTORE_STAGING_PREFIX);
                 let renamed = self.rename_account(from, to, keep_old_address).await?;
                 // The restore is complete; its forwardings work by address without the sweep.
-                if is_restored && let Err(error) = self.request_forwarding_sweep().await {
+                if is_restored && let Err(error) = request_forwarding_sweep(&*self.directory).await
+                {
                     tracing::warn!(%error, "cannot schedule the binding of forwarding targets");
                 }
                 return Ok(renamed);

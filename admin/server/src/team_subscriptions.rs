@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_directory::sweep::{ShardTask, run_on_shards};
+use mailrook_sharing::subscriptions::SharedSubscriptions;
 use mailrook_sharing::{delegation::DelegatedAccess, guest_access::owner_prefix};
 use mailrook_store_api::{
     MailstoreCalls,
@@ -17,6 +18,11 @@ use crate::request_handler::{AdminError, RequestHandler};
 const TIME_MAX: Duration = Duration::from_secs(10);
 
 impl RequestHandler {
+    pub(crate) fn shared_subscriptions(&self, user: AccountId) -> SharedSubscriptions<'_> {
+        let (directory, store, tables) = (&*self.directory, &*self.mailstore, &*self.tables);
+        SharedSubscriptions { directory, store, tables, user }
+    }
+
     /// Subscribes the accounts behind `members` to a team's folders, or unsubscribes those without
     /// access. A failure is only logged: the grants are in force, and members can subscribe themselves.
     pub(crate) async fn update_team_subscriptions(&self, team: &Address, members: &[&Address]) {

@@ -1,5 +1,6 @@
 //! Errors, with their codes in ManageSieve and JMAP.
 
+use mailrook_directory::sweep::SweepError;
 use mailrook_sieve::CompileErrors;
 use mailrook_store_api::{
     StoreError,
@@ -122,6 +123,18 @@ impl From<SieveRefusal> for SieveError {
             SieveRefusal::NameTaken(id) => SieveError::AlreadyExists(id),
             SieveRefusal::TooManyScripts => SieveError::TooManyScripts,
             SieveRefusal::NoSpace => SieveError::NoSpace,
+        }
+    }
+}
+
+impl From<SieveError> for SweepError {
+    fn from(error: SieveError) -> SweepError {
+        match error {
+            SieveError::Store(error) => error.into(),
+            SieveError::InvalidScript(errors) | SieveError::RefusedRedirect(errors, _) => {
+                SweepError::Refused(format!("the script is invalid:\n{errors}"))
+            }
+            other => SweepError::Refused(other.to_string()),
         }
     }
 }

@@ -16,6 +16,9 @@
 //! [`SieveStore::shared_version`]. [`vacation_script`] and [`forwarding_script`] turn the settings
 //! into Sieve.
 //!
+//! [`SieveStore::bind_forwardings`] and [`NameSweep`] bind the addresses and folder names that earlier
+//! releases and restores have stored to their accounts.
+//!
 //! *Architecture Invariant:* this crate knows no protocol and runs no script. It reaches the store
 //! only through the traits of `store/api`.
 
@@ -23,6 +26,7 @@ mod bare_names;
 mod bindings;
 mod blocked_senders;
 mod error;
+mod forwarding_sweep;
 mod generate;
 mod includes;
 mod mailbox_names;
@@ -33,12 +37,14 @@ mod rule_folders;
 mod settings;
 mod shared;
 mod store;
+mod subscription_sweep;
 #[cfg(test)]
 mod tests;
 
 pub use bindings::CurrentForwarding;
 pub use blocked_senders::blocked_senders;
 pub use error::{SettingProblem, SieveError};
+pub use forwarding_sweep::{FORWARDING_SWEEP_TICK, request_forwarding_sweep};
 pub use generate::{forwarding_script, vacation_script};
 pub use mailrook_config::SieveConfig;
 pub use mailrook_sieve::{CompileErrors, Diagnostic};
@@ -54,3 +60,4 @@ pub use rule_folders::{RuleFolder, rule_folders};
 pub use settings::{VACATION_BODY_BYTES_MAX, VACATION_SUBJECT_BYTES_MAX};
 pub use shared::{AFTER, BEFORE};
 pub use store::{SavedScript, SieveStore, StoredScript};
+pub use subscription_sweep::{NameSweep, SUBSCRIPTION_SWEEP_TICK, prepare_name_sweep};

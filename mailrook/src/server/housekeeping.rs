@@ -6,9 +6,8 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
-    AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, FORWARDING_SWEEP_TICK,
-    HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK, REPORT_COLLECTION_TICK, RequestHandler,
-    SUBSCRIPTION_SWEEP_TICK, is_expiry_announced,
+    AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK,
+    REPORT_COLLECTION_TICK, RequestHandler, is_expiry_announced,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
@@ -19,6 +18,7 @@ use mailrook_recovery_state::prune_staged;
 use mailrook_sender::{
     QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK, UndeliverableExpiry, measure_quarantine,
 };
+use mailrook_sieve_store::{FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK};
 use mailrook_store_api::StoreError;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
@@ -122,7 +122,7 @@ impl Leader {
         });
         self.spawn(jobs, "dkim-rotation", DKIM_ROTATION_TICK, |it| it.admin.rotate_dkim_keys());
         self.spawn(jobs, "forwarding-binding", FORWARDING_SWEEP_TICK, |it| {
-            it.admin.bind_forwardings()
+            it.admin.sieve.bind_forwardings(&it.client)
         });
         jobs.spawn_stateful(
             "subscription-binding",
@@ -181,7 +181,7 @@ async fn bind_subscriptions(
     if *is_done {
         return None;
     }
-    let result = admin.bind_subscriptions().await;
+    let result = admin.name_sweep().run().await.map_err(AdminError::from);
     *is_done = result.is_ok();
     if !*is_done {
         sleep(RETRY).await;

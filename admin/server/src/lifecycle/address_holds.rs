@@ -16,7 +16,7 @@ use mailrook_directory::restored::current_account;
 use mailrook_directory::subaddress::{delimiters_in, is_freed};
 use mailrook_namespaces::BindingWindow;
 use mailrook_shared_state::policies::{self as policies, Policy};
-use mailrook_sieve_store::SieveStore;
+use mailrook_sieve_store::{NameSweep, SieveStore};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, Mailstore, SharedTables, StoreError, StoreFuture,
     meta::{
@@ -60,8 +60,10 @@ impl AddressGuard for AddressHolds {
     fn bind_names(&self) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let is_upgrading = BindingWindow::read(&*self.directory).await?.is_some();
+            let (sieve, directory, tables) = (&self.sieve, &*self.directory, &*self.tables);
+            let sweep = NameSweep { sieve, directory, tables };
             // An unrelated shard that is down must not prevent a rename.
-            if is_upgrading && let Err(error) = self.bind_all_names().await {
+            if is_upgrading && let Err(error) = sweep.bind_all_names().await {
                 tracing::warn!(%error, "cannot bind the names of shared folders");
             }
             Ok(())

@@ -306,7 +306,7 @@ async fn sweep_binds_forwarding_of_an_earlier_release() {
     let store: &dyn Mailstore = &server.twin;
     let mut sequence = store.open_operation_sequence().await.unwrap();
     store.execute_operation(&mut sequence, ann.id, unbound).await.unwrap().unwrap();
-    server.handler.bind_forwardings().await.unwrap();
+    server.handler.sieve.bind_forwardings(&*server.handler.directory).await.unwrap();
     replace_bob(&server).await;
     let targets = async || show_ann(&server).await["sieve"]["forwarding"]["targets"].clone();
     assert_eq!(targets().await, json!(["rob@a.test"]));
@@ -408,7 +408,7 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
 
     let server = server_with_users().await;
     let (directory, holds) = (&*server.handler.directory, server.handler.address_holds());
-    crate::prepare_name_sweep(directory, 14).await.unwrap();
+    mailrook_sieve_store::prepare_name_sweep(directory, 14).await.unwrap();
     let [ann, bob] = ["ann@a.test", "bob@a.test"].map(|it| Address::parse(it).unwrap());
     // The LDAP sync does this before a rename, before its sweep.
     holds.record_owners(vec![bob.clone()]).await.unwrap();
@@ -417,7 +417,7 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
         let record = directory.account_by_address(address).await.unwrap();
         assert_eq!(window.is_doubtful(record.as_deref()), is_doubtful);
     }
-    server.handler.bind_subscriptions().await.unwrap();
+    server.handler.name_sweep().run().await.unwrap();
     holds.record_owners(vec![ann]).await.unwrap();
     assert!(BindingWindow::read(directory).await.unwrap().is_none());
 }
@@ -433,7 +433,7 @@ async fn ldap_guard_sweeps_only_during_an_upgrade() {
     let script = br#"require "fileinto"; fileinto "Other Users/gone@a.test/A";"#;
     sieve.put_shared(None, "before", script).await.unwrap();
     for (level, count) in [(15, 0), (14, 1)] {
-        crate::prepare_name_sweep(directory, level).await.unwrap();
+        mailrook_sieve_store::prepare_name_sweep(directory, level).await.unwrap();
         server.handler.address_holds().bind_names().await.unwrap();
         let records = policies::list::<ScriptNames>(directory, None).await;
         assert_eq!(records.unwrap().len(), count);
@@ -446,9 +446,9 @@ async fn raise_from_level_14_opens_the_binding_window_which_doubts_a_renamed_dom
 
     let server = server_with_users().await;
     let directory = &*server.handler.directory;
-    crate::prepare_name_sweep(directory, 13).await.unwrap();
+    mailrook_sieve_store::prepare_name_sweep(directory, 13).await.unwrap();
     assert!(BindingWindow::read(directory).await.unwrap().is_none());
-    crate::prepare_name_sweep(directory, 14).await.unwrap();
+    mailrook_sieve_store::prepare_name_sweep(directory, 14).await.unwrap();
     let ann = Address::parse("ann@a.test").unwrap();
     BindingWindow::record_domain_rename(directory, &ann.domain).await.unwrap();
     let window = BindingWindow::read(directory).await.unwrap().unwrap();

@@ -67,7 +67,7 @@ async fn existing_scripts_do_not_inherit_a_new_prefix() {
 #[tokio::test]
 async fn earlier_subscription_follows_a_rename_that_precedes_the_sweep() {
     let server = server_with_users().await;
-    crate::prepare_name_sweep(&*server.handler.directory, 14).await.unwrap();
+    mailrook_sieve_store::prepare_name_sweep(&*server.handler.directory, 14).await.unwrap();
     let inbox = |of: &str| MailboxName::parse(&format!("Other Users/{of}@a.test/INBOX")).unwrap();
     let (store, bob) = (&*server.handler.mailstore, AccountId(2));
     let mut sequence = store.open_operation_sequence().await.unwrap();

@@ -3,19 +3,16 @@
 use std::{collections::HashSet, time::Duration};
 
 use futures::future::BoxFuture;
-use mailrook_admin_api::{AdminRequest, LifecycleRequest};
-use mailrook_directory::sweep::{READ_TIMEOUT, visit_accounts};
+use mailrook_directory::sweep::{READ_TIMEOUT, SweepError, visit_accounts};
 use mailrook_namespaces::BindingWindow;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_sharing::subscriptions::SharedSubscriptions;
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, StoreError,
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
     meta::{AccountRecord, PolicySubject, meta_list},
 };
-use mailrook_types::AccountId;
 
-use super::address_holds::AddressHolds;
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::SieveStore;
 
 /// Delay before a new leader of the directory starts the sweep.
 pub const SUBSCRIPTION_SWEEP_TICK: Duration = Duration::from_secs(1);
@@ -46,57 +43,53 @@ pub async fn prepare_name_sweep(
     IS_DONE.put(directory, Some(&false)).await
 }
 
-impl RequestHandler {
+/// Dependencies of the sweep.
+#[derive(Clone, Copy)]
+pub struct NameSweep<'a> {
+    /// Scripts, and the mailboxes with their subscriptions.
+    pub sieve: &'a SieveStore,
+    /// Directory that knows the current shard of each account.
+    pub directory: &'a dyn AccountDirectory,
+    /// Tables with the subscriptions to shared mailboxes.
+    pub tables: &'a dyn SharedTables,
+}
+
+impl<'a> NameSweep<'a> {
+    /// Runs the sweep if names may be unbound, before an account loses its address.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn run_if_unbound(self) -> Result<(), StoreError> {
+        if IS_DONE.get(self.directory).await? == Some(false) {
+            // An unrelated shard that is down must not prevent the request, so errors are ignored.
+            // A timeout would leave the last accounts of a large site unbound.
+            let _ = self.run().await;
+        }
+        Ok(())
+    }
+
     /// Runs the sweep if it is due.
     ///
     /// # Errors
     /// Fails if an account could not be read; the next call then sweeps again.
-    pub fn bind_subscriptions(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+    pub fn run(self) -> BoxFuture<'a, Result<(), SweepError>> {
         Box::pin(async move {
-            let done = IS_DONE.get(&*self.directory).await?;
+            let done = IS_DONE.get(self.directory).await?;
             if done == Some(true) {
                 return Ok(());
             }
-            let pages = self.address_holds().bind_all_names().await?;
-            BindingWindow::close(&*self.directory).await?;
+            let pages = self.bind_all_names().await?;
+            BindingWindow::close(self.directory).await?;
             let marker = (pages > 1).then_some(true);
             if done != marker {
-                IS_DONE.put(&*self.directory, marker.as_ref()).await?;
+                IS_DONE.put(self.directory, marker.as_ref()).await?;
             }
             Ok(())
         })
     }
 
-    /// Sweeps before a request that takes an account's address away, while names may be unbound.
-    pub(crate) async fn bind_names_before(&self, request: &AdminRequest) -> Result<(), AdminError> {
-        let needs_sweep = matches!(
-            request,
-            AdminRequest::AccountRemove { .. }
-                | AdminRequest::Lifecycle(
-                    LifecycleRequest::AccountRename { .. } | LifecycleRequest::DomainRename { .. }
-                )
-        );
-        if needs_sweep && IS_DONE.get(&*self.directory).await? == Some(false) {
-            // An unrelated shard that is down must not prevent the request, so errors are ignored.
-            // A timeout would leave the last accounts of a large site unbound.
-            let _ = self.bind_subscriptions().await;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn shared_subscriptions(&self, user: AccountId) -> SharedSubscriptions<'_> {
-        SharedSubscriptions {
-            directory: &*self.directory,
-            store: &*self.mailstore,
-            tables: &*self.tables,
-            user,
-        }
-    }
-}
-
-impl AddressHolds {
     /// Returns the number of pages of accounts. An account that fails does not stop the others.
-    pub(super) async fn bind_all_names(&self) -> Result<usize, AdminError> {
+    pub async fn bind_all_names(self) -> Result<usize, SweepError> {
         let (mut failure, mut pages) = (None, 0);
         let mut scopes = HashSet::from([PolicySubject::Site]);
         let mut accounts = self.directory.list(meta_list::accounts(None));
@@ -110,27 +103,22 @@ impl AddressHolds {
         }
         for scope in scopes {
             let recorded = self.sieve.record_earlier_names(scope).await;
-            failure = failure.or(recorded.err().map(AdminError::from));
+            failure = failure.or(recorded.err().map(SweepError::from));
         }
         failure.map_or(Ok(pages), Err)
     }
 
-    async fn bind_subscriptions_of(&self, account: &AccountRecord) -> Result<(), AdminError> {
+    async fn bind_subscriptions_of(self, account: &AccountRecord) -> Result<(), SweepError> {
         let (user, address) = (account.id, &account.address);
         let recorded = self.sieve.record_earlier_names(PolicySubject::Account(user)).await;
-        recorded.map_err(|error| match AdminError::from(error) {
-            AdminError::Refused(why) => AdminError::Refused(format!(
+        recorded.map_err(|error| match SweepError::from(error) {
+            SweepError::Refused(why) => SweepError::Refused(format!(
                 "cannot bind the folder names in the scripts of {address}: {why}"
             )),
             other => other,
         })?;
-        let subscriptions = SharedSubscriptions {
-            directory: &*self.directory,
-            store: &*self.mailstore,
-            tables: &*self.tables,
-            user,
-        };
-        subscriptions.list(None).await?;
+        let (directory, store, tables) = (self.directory, &*self.sieve.mailstore, self.tables);
+        SharedSubscriptions { directory, store, tables, user }.list(None).await?;
         Ok(())
     }
 }

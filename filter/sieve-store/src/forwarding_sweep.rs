@@ -7,13 +7,12 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use mailrook_directory::sweep::{READ_TIMEOUT, visit_accounts};
+use mailrook_directory::sweep::{READ_TIMEOUT, SweepError, visit_accounts};
 use mailrook_shared_state::{Codec, Setting};
-use mailrook_sieve_store::SieveError;
-use mailrook_store_api::{DirectoryCalls, StoreError, meta::meta_list};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_list};
 use mailrook_types::AccountId;
 
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::{SieveError, SieveStore};
 
 /// Interval between checks whether a sweep is due. A check is one read of the directory.
 pub const FORWARDING_SWEEP_TICK: Duration = Duration::from_secs(20);
@@ -23,14 +22,24 @@ const STATE: Setting<'static, Vec<u8>> = Setting::new("forwarding-sweep", Codec:
 const STARTED: &[u8] = b"started";
 const DONE: &[u8] = b"done";
 
-impl RequestHandler {
+/// Makes a sweep due, because a restored account may be the target of a restored forwarding.
+pub async fn request_forwarding_sweep(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+    match STATE.get(directory).await? {
+        Some(_) => STATE.put(directory, None).await,
+        None => Ok(()),
+    }
+}
+
+impl SieveStore {
     /// Runs the sweep if it is due. An account that fails does not stop the others.
     ///
     /// # Errors
     /// Fails if an account could not be read or changed; the next call then sweeps again.
-    pub fn bind_forwardings(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+    pub fn bind_forwardings<'a>(
+        &'a self,
+        directory: &'a dyn AccountDirectory,
+    ) -> BoxFuture<'a, Result<(), SweepError>> {
         Box::pin(async move {
-            let directory = &*self.directory;
             match STATE.get(directory).await?.as_deref() {
                 Some(DONE) => return Ok(()),
                 Some(_) => {}
@@ -38,8 +47,7 @@ impl RequestHandler {
             }
             let (mut pages, mut failure) = (directory.list(meta_list::accounts(None)), None);
             while let Some(records) = pages.next_page().await? {
-                let results =
-                    visit_accounts(&records, READ_TIMEOUT, |of| self.bind_forwarding(of.id));
+                let results = visit_accounts(&records, READ_TIMEOUT, |of| self.bind_targets(of.id));
                 failure = failure.or(results.await.into_iter().find_map(Result::err));
             }
             if let Some(error) = failure {
@@ -52,16 +60,8 @@ impl RequestHandler {
         })
     }
 
-    /// Makes a sweep due, because a restored account may be the target of a restored forwarding.
-    pub(crate) async fn request_forwarding_sweep(&self) -> Result<(), StoreError> {
-        match STATE.get(&*self.directory).await? {
-            Some(_) => STATE.put(&*self.directory, None).await,
-            None => Ok(()),
-        }
-    }
-
-    async fn bind_forwarding(&self, account: AccountId) -> Result<(), AdminError> {
-        match self.sieve.bind_forwarding(account).await {
+    async fn bind_targets(&self, account: AccountId) -> Result<(), SweepError> {
+        match self.bind_forwarding(account).await {
             // A concurrent change has bound its own targets.
             Ok(()) | Err(SieveError::NoSuchAccount | SieveError::StateMismatch) => Ok(()),
             Err(error) => Err(error.into()),
