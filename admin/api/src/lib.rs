@@ -129,11 +129,10 @@ pub use operation::{AdminCall, OPERATIONS, Operation, OperationError, Section};
 pub use overview::Overview;
 pub use pages::Pages;
 pub use queue::{
-    CHANGED_MAX, DeliveryState, DestinationBacklog, HoldReason, InvalidQueueName, QueueAction,
-    QueueAddressFilter, QueueCursor, QueueEntryName, QueueFilter, QueueOrLogName, QueueOverview,
-    QueuePage, QueueSenders, QueuedHeaderField, QueuedHoldInfo, QueuedHoldKind, QueuedJobInfo,
-    QueuedJobName, QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedRecipientInfo,
-    QueuedSubject, SUBJECTS_MAX, SenderBacklog, UndeliverableBacklog, UnreachedShard,
+    CHANGED_MAX, DeliveryState, DestinationBacklog, QueueAction, QueueAddressFilter, QueueCursor,
+    QueueFilter, QueueOverview, QueuePage, QueueSenders, QueuedHeaderField, QueuedHoldInfo,
+    QueuedHoldKind, QueuedJobInfo, QueuedMessageInfo, QueuedPreview, QueuedRecipientInfo,
+    QueuedSubject, SUBJECTS_MAX, SenderBacklog, UndeliverableBacklog,
 };
 pub use remote::{AdminUrl, RemoteServer};
 pub use restore::{

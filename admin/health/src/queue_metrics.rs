@@ -13,10 +13,10 @@ use std::{
 };
 
 use mailrook_admin_cluster::LocalNode;
-use mailrook_admin_server::{ShardQueueSummaries, undeliverable_totals};
 use mailrook_admin_types::metrics::{MetricKind, MetricsPage};
 use mailrook_cluster::RaftRole;
 use mailrook_sender::{QueueRunnerHandle, QueueRunnerMetrics};
+use mailrook_sender::{ShardQueueSummaries, undeliverable_totals};
 use mailrook_store_api::shard::{QueueSummary, UndeliverableTotals};
 use mailrook_types::{Domain, ShardId, Timestamp};
 use tokio::{sync::Mutex, time::Instant};

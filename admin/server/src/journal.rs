@@ -7,8 +7,9 @@ use std::{
 
 use futures::future::{BoxFuture, join_all};
 use mailrook_admin_api::{AdminReply, JournalBacklog, JournalInfo, JournalReply, JournalRequest};
+use mailrook_sender::{hook_hold, is_journal_report};
 use mailrook_shared_state::policies::{self as policies, Policy};
-use mailrook_smtp_server::{Journal, JournalDestination, is_journal_report};
+use mailrook_smtp_server::{Journal, JournalDestination};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::{PolicyKey, PolicySubject},
@@ -17,10 +18,7 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain, ShardId};
 use tokio::time::{Instant, timeout_at};
 
-use super::{
-    queue::hook_hold,
-    request_handler::{AdminError, AdminResult, RequestHandler},
-};
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
 /// Timeout for reading the journal backlog, the same as for the rest of the queue's status.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);

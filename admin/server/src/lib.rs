@@ -104,11 +104,7 @@ pub use mailrook_auth::{
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use pair::check_merged;
-pub use queue::{
-    HOLD_REVIEW_TICK, ShardQueueSummaries, expiring_hold_problems, is_expiry_announced,
-    postmaster_problem, quarantine_problem, queue_status, undeliverable_backlog,
-    undeliverable_totals,
-};
+pub use queue::{quarantine_problem, queue_status, undeliverable_backlog};
 pub use records::{PublicSite, mx_hosts};
 pub use reports::REPORT_COLLECTION_TICK;
 use request_handler::AdminError;

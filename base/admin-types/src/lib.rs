@@ -1,4 +1,4 @@
-//! Types that services report to administrators: findings, sessions, probes, sync reports and
+//! Types that services report to administrators: findings, sessions, probes, queue IDs, sync reports and
 //! [`metrics`].
 //!
 //! All but the metrics appear in the admin API's JSON and OpenAPI document, so their doc comments
@@ -16,6 +16,7 @@ mod backend;
 mod finding;
 mod kept_mail;
 pub mod metrics;
+mod queue;
 mod session;
 
 pub use account_sync::{
@@ -27,6 +28,7 @@ pub use backend::BackendProbe;
 pub use finding::{Finding, FindingKind, Severity, Subsystem};
 pub use kept_mail::KeptMailTotals;
 pub use mailrook_types::RESTORE_STAGING_PREFIX;
+pub use queue::*;
 pub use session::{
     BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,
     SessionsEnded, UnreachedNode, format_duration_ms,

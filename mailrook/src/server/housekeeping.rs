@@ -6,8 +6,8 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
-    AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK,
-    REPORT_COLLECTION_TICK, RequestHandler, is_expiry_announced,
+    AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, NODE_ADDRESSES_TICK,
+    REPORT_COLLECTION_TICK, RequestHandler, ServerHost,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
@@ -16,7 +16,8 @@ use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_quota_sweep::{QUOTA_SWEEP_TICK, QuotaSweeper};
 use mailrook_recovery_state::prune_staged;
 use mailrook_sender::{
-    QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK, UndeliverableExpiry, measure_quarantine,
+    HOLD_REVIEW_TICK, HeldMailSweep, QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK,
+    is_expiry_announced, measure_quarantine,
 };
 use mailrook_sieve_store::{FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK};
 use mailrook_store_api::StoreError;
@@ -107,16 +108,13 @@ impl Leader {
         self.spawn(jobs, "staged-accounts", EVERY, |it| Box::pin(prune_staged(&it.client)));
         self.spawn(jobs, "rule-expiry", RULE_EXPIRY_TICK, |it| it.admin.remove_expired_rules());
         self.spawn(jobs, "undeliverable-expiry", UNDELIVERABLE_EXPIRY_TICK, |it| {
-            Box::pin(expire_undeliverable(&it.running, &it.client))
+            Box::pin(it.expire_undeliverable())
         });
         self.spawn(jobs, "quarantine-limit", QUARANTINE_TICK, |it| {
             let bytes_max = it.running.config.read().outgoing.quarantine_size_max.0;
             measure_quarantine(&it.client, &it.client, bytes_max)
         });
-        self.spawn(jobs, "hold-review", HOLD_REVIEW_TICK, |it| {
-            let bytes_max = it.running.config.read().outgoing.undeliverable_size_max.0;
-            it.admin.review_held_mail(confirmed_now(), bytes_max)
-        });
+        self.spawn(jobs, "hold-review", HOLD_REVIEW_TICK, |it| Box::pin(it.review_held_mail()));
         self.spawn(jobs, "report-collection", REPORT_COLLECTION_TICK, |it| {
             it.admin.collect_reports()
         });
@@ -165,6 +163,26 @@ impl Leader {
         run: fn(&Leader) -> BoxFuture<'_, Result<(), E>>,
     ) {
         jobs.spawn_periodic(name, self.every(interval), self.clone(), run);
+    }
+
+    async fn expire_undeliverable(&self) -> Result<(), StoreError> {
+        let now = confirmed_now();
+        // At time zero no mail is old, so only the size limit applies.
+        let is_announced = is_expiry_announced(&self.client, now).await?;
+        self.held_mail().run(if is_announced { now } else { Timestamp(0) }).await
+    }
+
+    async fn review_held_mail(&self) -> Result<(), StoreError> {
+        self.held_mail().review(&self.running.reporter(), confirmed_now()).await
+    }
+
+    fn held_mail(&self) -> HeldMailSweep {
+        HeldMailSweep {
+            queue: Arc::new(self.client.clone()),
+            directory: Arc::new(self.client.clone()),
+            tracer: self.running.tracer.clone(),
+            bytes_max: self.running.config.read().outgoing.undeliverable_size_max.0,
+        }
     }
 
     fn every(&self, interval: Duration) -> Schedule {
@@ -229,22 +247,6 @@ async fn remove_expired(running: &RunningServer, client: &StoreClient) -> Result
         false => Ok(()),
     };
     client.remove_expired().await.and(freed)
-}
-
-async fn expire_undeliverable(
-    running: &RunningServer,
-    client: &StoreClient,
-) -> Result<(), StoreError> {
-    let expiry = UndeliverableExpiry {
-        queue: Arc::new(client.clone()),
-        directory: Arc::new(client.clone()),
-        tracer: running.tracer.clone(),
-        bytes_max: running.config.read().outgoing.undeliverable_size_max.0,
-    };
-    let now = confirmed_now();
-    // At time zero no mail is old, so only the size limit applies.
-    let is_announced = is_expiry_announced(client, now).await?;
-    expiry.run(if is_announced { now } else { Timestamp(0) }).await
 }
 
 /// Returns the time without a recent jump of the clock, which must not expire mail.

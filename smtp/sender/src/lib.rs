@@ -8,6 +8,7 @@
 //! [`failure_rule`] decides where the copy of a failed recipient goes, so that it is never lost.
 //! [`SenderPolicies`] hold an account's outbound mail, and choose its [`OutboundRoute`].
 //! The [`TrafficShaper`] applies rates, and pauses the mail that providers throttle.
+//! [`HeldMailSweep`] announces held mail to the postmaster, and lets it expire.
 //!
 //! All state here may be lost at any time: the queue in the store is authoritative, and another front end takes over
 //! the claims once their leases have expired.
@@ -40,6 +41,8 @@ mod final_replies;
 mod forward_notice;
 mod forwarder;
 mod give_up;
+mod hold_digest;
+mod hold_review;
 mod hourly_counters;
 mod journal_retry;
 mod junk_mailbox;
@@ -49,8 +52,10 @@ mod local_transport;
 mod message_jobs;
 mod metrics;
 mod outbound_route;
+mod postmaster;
 mod quarantine;
 mod queue_journal;
+mod queue_summaries;
 mod queued_provenance;
 mod recovery;
 mod report_text;
@@ -87,16 +92,25 @@ pub use dsn_message::{DsnMessage, DsnStatus, ReturnedContent, bounded_header};
 pub use dsn_signer::DsnSigner;
 pub use final_replies::AwaitedReply;
 pub use give_up::{GiveUpResult, give_up_jobs};
+pub use hold_digest::reason_of;
+pub use hold_review::{
+    Grace, HOLD_REVIEW_TICK, expiring_hold_problems, expiry_grace, hold_expiry, hook_hold,
+    is_expiry_announced,
+};
 pub use hourly_counters::{CountedUnit, CounterName, HourlyCounters};
 pub use junk_mailbox::junk_mailbox_name;
 pub use lease::{JobLease, LeaseLostError};
 pub use local_transport::LocalTransport;
 pub use metrics::QueueRunnerMetrics;
 pub use outbound_route::{NextHop, OutboundRoute};
+pub use postmaster::postmaster_problem;
 pub use quarantine::{
     QUARANTINE_TICK, is_quarantine_full, is_quarantine_full_for_users, measure_quarantine,
 };
-pub use queue_journal::QueueJournal;
+pub use queue_journal::{JOURNAL_REPORT_LIFETIME, QueueJournal, is_journal_report};
+pub use queue_summaries::{
+    ShardQueueSummaries, is_scheduled, job_pages, undeliverable_totals, with_timeout,
+};
 pub use return_paths::ReturnPaths;
 pub use routing_transport::RoutingTransport;
 pub use runner::{QueueRunner, QueueRunnerHandle};
@@ -119,7 +133,7 @@ pub use system_users::{
 };
 pub use transport::{DeliveryAttempt, MailTransport, TransportConnection, UnreachableDestination};
 pub use undeliverable::{
-    FailingTargets, FullStore, UNDELIVERABLE_EXPIRY_TICK, UNDELIVERABLE_JOB_OVERHEAD,
-    UNDELIVERABLE_RETENTION, UndeliverableExpiry,
+    FailingTargets, FullStore, HeldMailSweep, UNDELIVERABLE_EXPIRY_TICK,
+    UNDELIVERABLE_JOB_OVERHEAD, UNDELIVERABLE_RETENTION,
 };
 pub use unfinished_domains::{mark_domains, unfinished_domains};

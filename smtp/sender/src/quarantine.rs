@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
-use mailrook_shared_state::{Codec, Setting};
-use mailrook_store_api::{
-    AccountDirectory, MailQueue, StoreError,
-    shard::{HoldReason, limits::JOBS_LISTED_MAX},
+use futures::{
+    TryStreamExt,
+    future::{BoxFuture, join_all},
 };
+use mailrook_shared_state::{Codec, Setting};
+use mailrook_store_api::{AccountDirectory, MailQueue, StoreError, shard::HoldReason};
 use mailrook_types::ShardId;
 
-use crate::UNDELIVERABLE_JOB_OVERHEAD as JOB_OVERHEAD;
+use crate::{UNDELIVERABLE_JOB_OVERHEAD as JOB_OVERHEAD, job_pages};
 
 /// Interval between measurements. Mail that arrives within it can exceed the limit.
 pub const QUARANTINE_TICK: Duration = Duration::from_secs(10);
@@ -100,9 +100,10 @@ async fn quarantined_bytes(
     shard: ShardId,
     bytes_max: u64,
 ) -> Result<u64, StoreError> {
-    let (mut bytes, mut after, mut last_message) = (0, None, None);
-    loop {
-        let (jobs, next) = queue.list_jobs(shard, after, None, JOBS_LISTED_MAX).await?;
+    let (mut bytes, mut last_message, mut pages) = (0, None, job_pages(queue, shard, None));
+    while bytes <= bytes_max
+        && let Some(jobs) = pages.try_next().await?
+    {
         for job in jobs {
             if job.hold.is_some_and(|hold| hold.reason == HoldReason::Rule) {
                 bytes += JOB_OVERHEAD;
@@ -112,9 +113,6 @@ async fn quarantined_bytes(
                 }
             }
         }
-        if next.is_none() || bytes > bytes_max {
-            return Ok(bytes);
-        }
-        after = next;
     }
+    Ok(bytes)
 }

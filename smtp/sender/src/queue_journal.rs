@@ -2,10 +2,14 @@
 //! and bounces, before their first delivery attempt. A job whose reports cannot be queued is
 //! deferred, so no such message is delivered without them.
 
-use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
+use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 
-use mailrook_store_api::{StoreFuture, shard::ClaimedDeliveryJob};
+use mailrook_store_api::{
+    StoreFuture,
+    shard::{ClaimedDeliveryJob, DeliveryJobInfo},
+};
 use mailrook_supervisor::catch_panic;
+use mailrook_types::ReversePath;
 
 use crate::{
     AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult, active_job::ActiveJob,
@@ -13,6 +17,16 @@ use crate::{
 };
 
 const JOB_NAME: &str = "queue-journal";
+
+/// Queue lifetime of a report: a hundred years, so that it never expires.
+pub const JOURNAL_REPORT_LIFETIME: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// True if a listed job is a journal report. Lists omit a message's origin, but nothing else is
+/// queued for decades.
+pub fn is_journal_report(job: &DeliveryJobInfo) -> bool {
+    job.reverse_path == ReversePath::Null
+        && job.expires.saturating_since(job.received) > JOURNAL_REPORT_LIFETIME / 2
+}
 
 /// Writer of the journal reports for queued messages.
 pub trait QueueJournal: Debug + Send + Sync + 'static {

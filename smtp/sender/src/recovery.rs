@@ -8,11 +8,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use futures::{StreamExt, TryStreamExt};
 use mailrook_store_api::{
     StoreError,
     shard::{
         DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, DeliveryJobState,
-        limits::{JOBS_CHANGED_MAX, JOBS_LISTED_MAX},
+        limits::JOBS_CHANGED_MAX,
     },
 };
 use mailrook_types::{Domain, ShardId, Timestamp, millis};
@@ -23,7 +24,8 @@ use tokio::{
 };
 
 use crate::{
-    AttemptResults, DeliveryResult, RetrySchedule, deferral_kind::DeferralKind, runner::RunnerState,
+    AttemptResults, DeliveryResult, RetrySchedule, deferral_kind::DeferralKind, job_pages,
+    runner::RunnerState,
 };
 
 /// Minimum time without a successful delivery for the next success to count as a recovery.
@@ -136,20 +138,14 @@ pub(crate) async fn run(shared: Arc<RunnerState>) {
 
 /// Retries the jobs of a shard that waited for a recovered host.
 async fn retry_waiting_jobs(shared: &RunnerState, shard: ShardId) -> Result<(), StoreError> {
-    // Not a `Listing`: the shard returns the cursor, and the scan is bounded.
-    let mut after = None;
+    let mut pages = job_pages(&*shared.queue, shard, None).take(PAGES_MAX);
     let mut freed: Vec<DeliveryJobId> = Vec::new();
-    for _ in 0..PAGES_MAX {
-        let (jobs, next) = shared.queue.list_jobs(shard, after, None, JOBS_LISTED_MAX).await?;
+    while let Some(jobs) = pages.try_next().await? {
         let now = Timestamp::now();
         let frees = |job: &&DeliveryJobInfo| {
             shared.recovery.is_retry_due(job, &shared.settings.retry_schedule, now)
         };
         freed.extend(jobs.iter().filter(frees).map(|job| job.id));
-        after = next;
-        if after.is_none() {
-            break;
-        }
     }
     for some in freed.chunks(JOBS_CHANGED_MAX) {
         let jobs = shared.queue.change_jobs(shard, some.to_vec(), DeliveryJobAction::Retry).await?;

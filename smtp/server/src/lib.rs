@@ -56,7 +56,7 @@ pub use client_rights::Right;
 pub use client_usage_sync::ClientUsageSync;
 pub use direct_submission::{DirectSubmission, SubmissionFence, SubmissionRefusal};
 pub use forwarder_watch::ForwarderWatch;
-pub use journal::{Journal, JournalDestination, QueuedMailJournal, is_journal_report};
+pub use journal::{Journal, JournalDestination, QueuedMailJournal};
 pub use metrics::SmtpServerMetrics;
 pub use outgoing::{
     DomainSigner, DomainSigners, OutgoingMailDependencies, SendingLimits, SieveOutbound,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::QueuedMessageName;
+use crate::QueuedMessageName;
 
 /// Maximum number of messages per `queue-subjects` request. Each costs a read of its header.
 pub const SUBJECTS_MAX: usize = 100;

@@ -5,7 +5,7 @@ use std::fmt;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use super::HoldReason;
+use crate::HoldReason;
 
 /// Filter for queued mail. All conditions must match; an empty filter selects all mail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

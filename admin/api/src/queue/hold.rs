@@ -1,26 +1,9 @@
 //! Holds on queued mail.
 
-use std::fmt;
-
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};
 
-/// Reason for a hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum HoldReason {
-    /// Held by an access rule or a hook
-    Rule,
-    /// Held by `mailrook queue hold` or a lockout
-    Administrator,
-    /// Held automatically, because the account sent too much or caused too many bounces
-    SendingLimit,
-    /// Restored from a backup, and possibly sent already
-    Restore,
-    /// Neither delivered nor bounced; expires after 30 days
-    Undeliverable,
-}
+use crate::HoldReason;
 
 /// Kind of a hold, where its reason covers several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,16 +33,4 @@ pub struct QueuedHoldInfo {
     pub since: String,
     /// Time at which undeliverable or quarantined mail is deleted (RFC 3339). Other holds do not expire.
     pub expires: Option<String>,
-}
-
-impl fmt::Display for HoldReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            HoldReason::Rule => "rule",
-            HoldReason::Administrator => "administrator",
-            HoldReason::SendingLimit => "sending-limit",
-            HoldReason::Restore => "restore",
-            HoldReason::Undeliverable => "undeliverable",
-        })
-    }
 }

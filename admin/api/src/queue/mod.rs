@@ -3,7 +3,6 @@
 mod content;
 mod filter;
 mod hold;
-mod name;
 mod overview;
 mod page;
 
@@ -11,16 +10,11 @@ use serde::{Deserialize, Serialize};
 
 pub use content::{QueuedHeaderField, QueuedPreview, QueuedSubject, SUBJECTS_MAX};
 pub use filter::{DeliveryState, QueueAddressFilter, QueueFilter};
-pub use hold::{HoldReason, QueuedHoldInfo, QueuedHoldKind};
-pub use name::{
-    InvalidQueueName, QueueEntryName, QueueOrLogName, QueuedJobName, QueuedMessageName,
-};
+pub use hold::{QueuedHoldInfo, QueuedHoldKind};
 pub use overview::{
     DestinationBacklog, QueueOverview, QueueSenders, SenderBacklog, UndeliverableBacklog,
 };
-pub use page::{
-    QueueCursor, QueuePage, QueuedJobInfo, QueuedMessageInfo, QueuedRecipientInfo, UnreachedShard,
-};
+pub use page::{QueueCursor, QueuePage, QueuedJobInfo, QueuedMessageInfo, QueuedRecipientInfo};
 
 /// Maximum number of jobs per change request, which is the most that a shard accepts at once.
 pub const CHANGED_MAX: usize = 1_000;

@@ -3,7 +3,7 @@
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use super::UnreachedShard;
+use crate::UnreachedShard;
 
 /// Size of the queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::fmt;
 use mailrook_types::{Address, DeliveryJobId, Domain, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{DeliveryState, QueuedHoldInfo, QueuedJobName, QueuedMessageName};
+use crate::{DeliveryState, QueuedHoldInfo, QueuedJobName, QueuedMessageName, UnreachedShard};
 
 /// A page of queued mail, ordered by shard, then oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,15 +19,6 @@ pub struct QueuePage {
     /// Cursor for the next page; `None` on the last page.
     #[serde(default)]
     pub next: Option<QueueCursor>,
-}
-
-/// A shard that did not respond.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct UnreachedShard {
-    /// Shard number; `None` if the list of shards is unavailable.
-    pub shard: Option<u32>,
-    pub why: String,
 }
 
 /// Cursor in a queue listing: `3` is the start of shard 3, and `3-1f4a.0` is the position after

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use mailrook_admin_cluster::LocalNode;
-use mailrook_admin_server::ShardQueueSummaries;
 use mailrook_cluster::RaftRole;
 use mailrook_net::ShutdownSignal;
+use mailrook_sender::ShardQueueSummaries;
 use mailrook_store_api::SharedTables;
 use mailrook_types::{NodeId, ShardId, Timestamp, millis};
 use tokio::time::{Instant, sleep, timeout};

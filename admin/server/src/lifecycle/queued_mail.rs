@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::join_all;
+use futures::{TryStreamExt, future::join_all};
 use mailrook_admin_api::QueuedMessageName;
 use mailrook_directory::sweep::READ_TIMEOUT;
+use mailrook_sender::job_pages;
 use mailrook_store_api::{
     StoreError,
     shard::{DeliveryJobInfo, DeliveryJobState, QueuedMessageId, QueuedRecipient},
@@ -14,9 +15,6 @@ use mailrook_types::{Domain, ShardId};
 use tokio::time::timeout;
 
 use crate::request_handler::RequestHandler;
-
-/// Number of jobs per read.
-const PAGE_JOBS: u32 = 500;
 
 /// Maximum number of messages whose IDs are shown.
 const NAMED_MAX: usize = 20;
@@ -62,22 +60,17 @@ impl RequestHandler {
         selects: Selector<'_>,
         found: &mut Vec<(ShardId, DeliveryJobInfo)>,
     ) -> Result<(), StoreError> {
-        let mut after = None;
-        loop {
-            let page = (self.queue).list_jobs(shard, after, destination.cloned(), PAGE_JOBS);
-            let silent = |_| StoreError::Unavailable(format!("shard {shard} does not answer"));
-            let (jobs, next) = timeout(READ_TIMEOUT, page).await.map_err(silent)??;
+        let mut pages = job_pages(&*self.queue, shard, destination.cloned());
+        let silent = |_| StoreError::Unavailable(format!("shard {shard} does not answer"));
+        while let Some(jobs) = timeout(READ_TIMEOUT, pages.try_next()).await.map_err(silent)?? {
             for mut job in jobs {
                 job.recipients.retain(selects);
                 if !job.recipients.is_empty() {
                     found.push((shard, job));
                 }
             }
-            if next.is_none() {
-                return Ok(());
-            }
-            after = next;
         }
+        Ok(())
     }
 }
 

@@ -7,13 +7,14 @@ use std::{
 
 use futures::future::try_join_all;
 use mailrook_directory::restored::current_account;
+use mailrook_sender::with_timeout;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shard::{DeliveryJobInfo, HoldOwner, JobHold},
 };
 use mailrook_types::{AccountId, Address, Domain, RecipientDelimiters, Timestamp};
 
-use super::{LOOKUPS_AT_ONCE, overview::with_timeout};
+use super::LOOKUPS_AT_ONCE;
 
 /// Allowance for the difference between a node's clock, which dates a hold, and the log time that
 /// dates a domain.

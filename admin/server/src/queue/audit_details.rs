@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
+use mailrook_sender::with_timeout;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::Domain;
 
-use super::{LOOKUPS_AT_ONCE, NamedJob, overview::with_timeout};
+use super::{LOOKUPS_AT_ONCE, NamedJob};
 
 /// Maximum number of domains that get an entry for one request. The others' mail is described under
 /// `site`.

@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mailrook_admin_api::{
     AdminReply, CHANGED_MAX, QueueAction, QueueAddressFilter, QueuedJobName, UnreachedShard,
 };
-use mailrook_sender::{GiveUpResult, give_up_jobs};
-use mailrook_smtp_server::is_journal_report;
+use mailrook_sender::{GiveUpResult, give_up_jobs, is_journal_report};
 use mailrook_store_api::{
     StoreError,
     shard::{

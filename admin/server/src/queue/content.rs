@@ -10,11 +10,12 @@ use mailrook_mime::{
     body_range, decode_header, parse_header_fields, parse_structure, preview_candidates,
     read_part_text, render_html, slice_range,
 };
+use mailrook_sender::with_timeout;
 use mailrook_store_api::{StoreError, decompress_chunk, shard::QueuedMessageInfo};
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
-use super::{CHUNKS_PER_PIECE, overview::with_timeout};
+use super::CHUNKS_PER_PIECE;
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 
 /// Number of headers that are read concurrently, each in a chunk of up to 256 KiB.

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{QueueAddressFilter, QueueFilter};
+use mailrook_sender::reason_of;
 use mailrook_store_api::shard::DeliveryJobInfo;
 use mailrook_types::{AccountId, Domain, ReversePath, Timestamp};
 
-use super::queue_info::{age_of, reason_of, state_of};
+use super::queue_info::{age_of, state_of};
 
 /// A queue filter with its user resolved to an account.
 #[derive(Debug)]

@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use mailrook_sender::{SendingHolds, retain_outbound};
+use mailrook_sender::{SendingHolds, retain_outbound, with_timeout};
 use mailrook_store_api::{
     StoreError,
     shard::{DeliveryJobId, DeliveryJobState, HoldKind, HoldReason, JobEdit},
 };
 use mailrook_types::ShardId;
 
-use super::{NamedJob, accounts::hold_domain, overview::with_timeout};
+use super::{NamedJob, accounts::hold_domain};
 use crate::{access::DomainScope, request_handler::RequestHandler};
 
 impl RequestHandler {

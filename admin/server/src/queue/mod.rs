@@ -8,13 +8,10 @@ mod accounts;
 mod audit_details;
 mod change;
 mod content;
-mod digest;
 mod filter;
-mod hold_review;
 mod individual_holds;
 mod named_job;
 mod overview;
-mod postmaster;
 mod quarantine;
 mod quarantined_reports;
 mod queue_info;
@@ -32,13 +29,15 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, QueueCursor, QueueFilter, QueuePage, QueuedJobInfo,
     QueuedMessageName, UnreachedShard,
 };
-use mailrook_sender::{retain_outbound, retain_redirected};
+use mailrook_sender::{
+    ShardQueueSummaries, expiry_grace, retain_outbound, retain_redirected, with_timeout,
+};
 use mailrook_store_api::{
     decompress_chunk,
     shard::{QueuedMessageId, QueuedMessageInfo, limits::JOBS_LISTED_MAX},
 };
 use mailrook_types::{AccountId, ShardId, Timestamp};
-use overview::{add_oldest_failures, queue_overview, with_timeout};
+use overview::{add_oldest_failures, queue_overview};
 use queue_info::{queued_job, queued_message};
 
 use super::{
@@ -49,14 +48,11 @@ use super::{
 pub(crate) use accounts::hold_domain;
 pub(crate) use audit_details::split_audit_subject;
 pub(crate) use content::check_subject_count;
-pub use hold_review::{HOLD_REVIEW_TICK, expiring_hold_problems, is_expiry_announced};
 pub(crate) use named_job::NamedJob;
-pub use overview::{ShardQueueSummaries, queue_status};
-pub use postmaster::postmaster_problem;
+pub use overview::queue_status;
 pub use quarantine::quarantine_problem;
-pub(crate) use quarantined_reports::hook_hold;
 pub(crate) use senders::senders_of;
-pub use undeliverable::{undeliverable_backlog, undeliverable_totals};
+pub use undeliverable::undeliverable_backlog;
 
 /// Number of envelopes, accounts or domains that are read concurrently.
 pub(crate) const LOOKUPS_AT_ONCE: usize = 64;
@@ -166,7 +162,7 @@ impl RequestHandler {
                             jobs.truncate(room as usize);
                             next = jobs.last().map(|job| job.id);
                         }
-                        let grace = self.expiry_grace(&jobs).await;
+                        let grace = expiry_grace(&*self.directory, &jobs).await;
                         let meant = jobs.into_iter();
                         let meant = meant.map(|job| queued_job(shard, job, grace, selection.now));
                         page.queued.extend(self.with_log_ids(shard, meant.collect()).await);
@@ -231,7 +227,7 @@ impl RequestHandler {
             }
             _ => None,
         };
-        let grace = self.expiry_grace(&shown.jobs).await;
+        let grace = expiry_grace(&*self.directory, &shown.jobs).await;
         let queued = queued_message(id, shown, user, subject, grace, Timestamp::now());
         Ok(AdminReply::QueuedMessage { queued_message: Box::new(queued) })
     }

@@ -2,27 +2,19 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures::{
-    future::{BoxFuture, join_all},
-    stream::{self, StreamExt},
-};
-use mailrook_admin_api::{DestinationBacklog, QueueOverview, UnreachedShard};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use mailrook_admin_api::{DestinationBacklog, QueueOverview};
+use mailrook_sender::{ShardQueueSummaries, is_scheduled, with_timeout};
 use mailrook_store_api::{
-    MailQueue, StoreError,
+    MailQueue,
     shard::{
         DeliveryJobInfo, DeliveryJobState, DestinationSummary, QueueSummary,
         limits::{JOBS_LISTED_MAX, SUMMARY_DESTINATIONS_MAX},
     },
 };
 use mailrook_types::{Domain, ShardId, Timestamp};
-use tokio::time::{Instant, timeout, timeout_at};
 
-use super::queue_info::{is_scheduled, millis};
-
-/// Timeout for a shard's summary, the same as for requests to another node.
-const SUMMARY_WITHIN: Duration = Duration::from_secs(2);
-/// Time for counting a shard's scheduled jobs, which delays `status` and metrics if the shard hangs.
-const SCHEDULED_WITHIN: Duration = Duration::from_secs(1);
+use super::queue_info::millis;
 
 /// Number of destinations whose last delivery error is looked up: one screenful.
 const LOOKED_INTO_MAX: usize = 25;
@@ -31,92 +23,6 @@ const LOOKED_AT_ONCE: usize = 8;
 /// Number of oldest jobs read per destination to find its last error. The oldest may not have been
 /// attempted yet, but one of the first ten has.
 const OLDEST_JOBS: u64 = 10;
-
-/// Queue summaries collected from the shards.
-#[derive(Debug, Default)]
-pub struct ShardQueueSummaries {
-    /// Summaries of the shards that responded.
-    pub shards: Vec<(ShardId, QueueSummary)>,
-    /// Shards that did not respond.
-    pub unreached: Vec<UnreachedShard>,
-    /// Number of jobs that [`separate_scheduled`](Self::separate_scheduled) found.
-    pub scheduled: u64,
-}
-
-impl ShardQueueSummaries {
-    /// Queries all shards concurrently.
-    pub async fn of_all(queue: &dyn MailQueue) -> ShardQueueSummaries {
-        match with_timeout(queue.shards()).await {
-            Ok(shards) => ShardQueueSummaries::of(queue, shards).await,
-            Err(why) => ShardQueueSummaries {
-                unreached: vec![UnreachedShard { shard: None, why }],
-                ..ShardQueueSummaries::default()
-            },
-        }
-    }
-
-    /// Queries these shards concurrently.
-    pub async fn of(queue: &dyn MailQueue, shards: Vec<ShardId>) -> ShardQueueSummaries {
-        let asked = shards.iter().map(|shard| with_timeout(queue.summary(*shard)));
-        let mut all = ShardQueueSummaries::default();
-        for (shard, answer) in shards.iter().zip(join_all(asked).await) {
-            match answer {
-                Ok(summary) => all.shards.push((*shard, summary)),
-                Err(why) => all.unreached.push(UnreachedShard { shard: Some(shard.0), why }),
-            }
-        }
-        all
-    }
-
-    /// Counts the jobs that are scheduled for later, and leaves them out of each shard's `oldest`.
-    ///
-    /// Shards have no counter for them, so this reads the oldest jobs: up to the first page with
-    /// other mail or, if `reads_all`, as many as time allows.
-    pub async fn separate_scheduled(mut self, queue: &dyn MailQueue, reads_all: bool) -> Self {
-        let waiting = self.shards.iter_mut().filter(|(_, summary)| summary.jobs > summary.held);
-        let counts =
-            waiting.map(|(shard, summary)| count_scheduled(queue, *shard, summary, reads_all));
-        self.scheduled = join_all(counts).await.into_iter().sum();
-        self
-    }
-}
-
-/// Counts a shard's scheduled jobs, and corrects the summary's `oldest`.
-async fn count_scheduled(
-    queue: &dyn MailQueue,
-    shard: ShardId,
-    summary: &mut QueueSummary,
-    reads_all: bool,
-) -> u64 {
-    let (mut scheduled, mut oldest, mut after) = (0, None, None);
-    let (now, deadline) = (Timestamp::now(), Instant::now() + SCHEDULED_WITHIN);
-    while Instant::now() < deadline
-        && let Ok(Ok((jobs, next))) =
-            timeout_at(deadline, queue.list_jobs(shard, after, None, JOBS_LISTED_MAX)).await
-    {
-        let (later, due): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| is_scheduled(job, now));
-        scheduled += later.len() as u64;
-        oldest = due.iter().map(|job| job.received).chain(oldest).min();
-        after = next;
-        if next.is_none() || (oldest.is_some() && !reads_all) {
-            break;
-        }
-    }
-    if scheduled > 0 {
-        summary.oldest = oldest;
-    }
-    scheduled
-}
-
-/// Returns the response, or a description of the error or timeout.
-pub(super) async fn with_timeout<T>(
-    call: impl Future<Output = Result<T, StoreError>>,
-) -> Result<T, String> {
-    match timeout(SUMMARY_WITHIN, call).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no response in {} s", SUMMARY_WITHIN.as_secs())),
-    }
-}
 
 /// Combines the shards' summaries.
 pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> QueueOverview {
@@ -159,7 +65,7 @@ pub fn queue_status(queue: &dyn MailQueue, late_after: Duration) -> BoxFuture<'_
         overview.late_after_ms = Some(millis(late_after));
         // `status` must respond even if a shard hangs; results read before the timeout are kept.
         let failures = add_oldest_failures(&mut overview, queue, &late_shards, now);
-        let _ = timeout(SUMMARY_WITHIN, failures).await;
+        let _ = with_timeout(failures.map(Ok)).await;
         overview
     })
 }

@@ -1,10 +1,8 @@
 //! Reports a full quarantine, for `status`.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_sender::is_quarantine_full;
+use mailrook_sender::{is_quarantine_full, with_timeout};
 use mailrook_store_api::AccountDirectory;
-
-use super::overview::with_timeout;
 
 /// Returns a problem while the quarantine is full. An unreachable directory is reported separately.
 pub async fn quarantine_problem(directory: &dyn AccountDirectory) -> Option<Finding> {

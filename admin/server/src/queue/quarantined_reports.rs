@@ -5,22 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::TryStreamExt;
 use mailrook_admin_api::QueuedMessageName;
+use mailrook_sender::{hook_hold, is_journal_report, job_pages};
 use mailrook_shared_state::policies::Policy;
-use mailrook_smtp_server::{Journal, is_journal_report};
-use mailrook_store_api::{
-    StoreError,
-    shard::{DeliveryJobInfo, HoldKind, JobHold, limits::JOBS_LISTED_MAX},
-};
+use mailrook_smtp_server::Journal;
+use mailrook_store_api::StoreError;
 use mailrook_types::{ShardId, Timestamp};
 
 use super::NamedJob;
 use crate::request_handler::RequestHandler;
-
-/// Returns the job's hold if a hook placed it.
-pub(crate) fn hook_hold(job: &DeliveryJobInfo) -> Option<&JobHold> {
-    job.hold.as_ref().filter(|hold| hold.kind() == HoldKind::Hook)
-}
 
 /// Identity that the copies and reports of a quarantined message share.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -77,18 +71,13 @@ impl RequestHandler {
     ) -> Result<BTreeSet<QueuedMessageName>, StoreError> {
         let (queue, mut messages) = (&self.queue, BTreeSet::new());
         for shard in queue.shards().await? {
-            let mut after = None;
-            loop {
-                let (jobs, next) = queue.list_jobs(shard, after, None, JOBS_LISTED_MAX).await?;
+            let mut pages = job_pages(&**queue, shard, None);
+            while let Some(jobs) = pages.try_next().await? {
                 for job in jobs {
                     if hook_hold(&job).is_some_and(|hold| times.contains(&hold.since)) {
                         let id = job.id.message;
                         messages.insert(QueuedMessageName { shard, id });
                     }
-                }
-                after = next;
-                if after.is_none() {
-                    break;
                 }
             }
         }

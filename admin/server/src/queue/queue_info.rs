@@ -3,17 +3,16 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{
-    DeliveryState, HoldReason, QueuedHoldInfo, QueuedHoldKind, QueuedJobInfo, QueuedJobName,
-    QueuedMessageInfo, QueuedMessageName, QueuedRecipientInfo,
+    DeliveryState, QueuedHoldInfo, QueuedHoldKind, QueuedJobInfo, QueuedJobName, QueuedMessageInfo,
+    QueuedMessageName, QueuedRecipientInfo,
 };
+use mailrook_sender::{Grace, hold_expiry, is_scheduled, reason_of};
 use mailrook_store_api::shard::{
-    DeliveryJobInfo, DeliveryJobState, HoldKind, HoldOwner, HoldReason as StoredHoldReason,
-    JobHold, QueuedMessageInfo as StoredMessageInfo, QueuedMessageOrigin, QueuedRecipient,
+    DeliveryJobInfo, DeliveryJobState, HoldKind, HoldOwner, JobHold,
+    QueuedMessageInfo as StoredMessageInfo, QueuedMessageOrigin, QueuedRecipient,
     TransportRequirements,
 };
 use mailrook_types::{Address, ReversePath, ShardId, Timestamp};
-
-use super::hold_review::{Grace, hold_expiry};
 
 pub(super) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
@@ -57,24 +56,9 @@ pub(super) fn state_of(standing: DeliveryJobState) -> DeliveryState {
     }
 }
 
-/// True if the job waits for the time that its sender chose. The shard does not retry such a job.
-pub(super) fn is_scheduled(job: &DeliveryJobInfo, now: Timestamp) -> bool {
-    job.state == DeliveryJobState::Waiting && job.attempts == 0 && job.due > now
-}
-
 /// Time since the job arrived; zero while it is scheduled for later.
 pub(super) fn age_of(job: &DeliveryJobInfo, now: Timestamp) -> Duration {
     if is_scheduled(job, now) { Duration::ZERO } else { now.saturating_since(job.received) }
-}
-
-pub(super) fn reason_of(reason: StoredHoldReason) -> HoldReason {
-    match reason {
-        StoredHoldReason::Rule => HoldReason::Rule,
-        StoredHoldReason::Administrator => HoldReason::Administrator,
-        StoredHoldReason::SendingLimit => HoldReason::SendingLimit,
-        StoredHoldReason::Restore => HoldReason::Restore,
-        StoredHoldReason::Undeliverable => HoldReason::Undeliverable,
-    }
 }
 
 fn hold_info(hold: JobHold, grace: Grace) -> QueuedHoldInfo {

@@ -3,12 +3,13 @@
 //! Mail that names a removed domain only by address would go to that domain's MX. Mail that a
 //! suspension defers would be sent, once nothing links it to a suspended domain.
 
+use futures::TryStreamExt;
 use mailrook_admin_api::{AdminRequest, LifecycleRequest, QueuedJobName};
 use mailrook_directory::domain_controls::is_suspended;
-use mailrook_sender::{awaits_postmaster, is_sent_for, retain_outbound};
+use mailrook_sender::{awaits_postmaster, is_sent_for, job_pages, retain_outbound};
 use mailrook_store_api::{
     StoreError,
-    shard::{DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
+    shard::{DeliveryJobInfo, DeliveryJobState},
 };
 use mailrook_types::{AccountId, Address, Domain, ShardId};
 
@@ -77,17 +78,10 @@ impl RequestHandler {
             _ => None,
         };
         for shard in self.queue.shards().await? {
-            let mut after = None;
-            loop {
-                let page =
-                    self.queue.list_jobs(shard, after, destination.cloned(), JOBS_LISTED_MAX);
-                let (jobs, next) = page.await?;
+            let mut pages = job_pages(&*self.queue, shard, destination.cloned());
+            while let Some(jobs) = pages.try_next().await? {
                 if let Some(job) = self.first_released(mail, shard, jobs).await? {
                     return Ok(Some(job));
-                }
-                after = next;
-                if after.is_none() {
-                    break;
                 }
             }
         }

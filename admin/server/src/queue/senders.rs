@@ -7,6 +7,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use futures::future::join_all;
 use mailrook_admin_api::{QueueSenders, SenderBacklog};
 use mailrook_directory::subaddress::subaddress_owners;
+use mailrook_sender::with_timeout;
 use mailrook_store_api::{
     AccountDirectory, MailQueue,
     shard::{DeliveryJobId, DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
@@ -14,10 +15,7 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address, RecipientDelimiters, ShardId, Timestamp};
 use tokio::time::Instant;
 
-use super::{
-    overview::with_timeout,
-    queue_info::{age_of, millis, sender},
-};
+use super::queue_info::{age_of, millis, sender};
 
 /// Maximum number of pages read from all shards together: 50,000 jobs.
 const PAGES_MAX: usize = 100;

@@ -1,25 +1,9 @@
 //! Totals of the mail that is held as undeliverable, for `status` and the metrics.
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use mailrook_admin_api::UndeliverableBacklog;
-use mailrook_sender::FullStore;
-use mailrook_store_api::{AccountDirectory, MailQueue, shard::UndeliverableTotals};
-use mailrook_types::ShardId;
-
-use super::overview::with_timeout;
-
-/// Reads the totals of these shards. Omits those that do not respond.
-pub async fn undeliverable_totals(
-    queue: &dyn MailQueue,
-    shards: &[ShardId],
-) -> Vec<(ShardId, UndeliverableTotals)> {
-    let read = |shard: ShardId| async move {
-        let page = with_timeout(queue.undeliverable_jobs(shard, None, 0)).await;
-        page.ok().map(|page| (shard, page.totals))
-    };
-    let totals = join_all(shards.iter().copied().map(read)).await;
-    totals.into_iter().flatten().collect()
-}
+use mailrook_sender::{FullStore, undeliverable_totals, with_timeout};
+use mailrook_store_api::{AccountDirectory, MailQueue};
 
 /// Sums up the undeliverable mail of all shards that respond; `None` if there is none. The queue's
 /// overview reports the shards that do not.

@@ -1,8 +1,9 @@
 //! Decisions for single recipients, and the review of held mail.
 
 use mailrook_admin_api::QueuedJobName;
+use mailrook_sender::{HeldMailSweep, expiring_hold_problems, is_expiry_announced};
 use mailrook_store_api::{
-    MailQueue,
+    MailQueue, StoreError,
     shard::{
         DeduplicationKey, DeliveryJobInfo, HoldOwner, HoldReason, JobHold, QueuedMessageOrigin,
     },
@@ -13,10 +14,22 @@ use super::{
     lifecycle::{done, held_for_bob, server_with_users},
     *,
 };
-use crate::{expiring_hold_problems, is_expiry_announced};
 
 const SHARD: ShardId = ShardId(1);
 const DAY_MS: i64 = 86_400_000;
+
+impl RequestHandler {
+    /// Reviews the held mail, as the leader's job does.
+    pub(super) async fn review_held_mail(
+        &self,
+        now: Timestamp,
+        bytes_max: u64,
+    ) -> Result<(), StoreError> {
+        let (queue, directory) = (Arc::clone(&self.queue), Arc::clone(&self.directory));
+        let sweep = HeldMailSweep { queue, directory, tracer: self.host.tracer(), bytes_max };
+        Box::pin(sweep.review(&self.host.reporter(), now)).await
+    }
+}
 
 async fn queued(server: &Server) -> Vec<DeliveryJobInfo> {
     server.twin.list_jobs(SHARD, None, None, 100).await.unwrap().0

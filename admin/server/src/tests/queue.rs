@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{QueueFilter, QueuedMessageName};
+use mailrook_sender::ShardQueueSummaries;
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
     StoreFuture, Transmission,
@@ -16,7 +17,6 @@ use mailrook_store_api::{
 use mailrook_types::{BlobHash, ReversePath, ShardId, Timestamp};
 
 use super::*;
-use crate::ShardQueueSummaries;
 
 /// A message of `sender` for these, received so many seconds ago.
 pub(super) async fn enqueue(

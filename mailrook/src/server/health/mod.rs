@@ -14,13 +14,14 @@ use mailrook_account_sync::service::fetch_status;
 use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::refused_mail;
 use mailrook_admin_server::{
-    ServerHost, expiring_hold_problems, postmaster_problem, quarantine_problem, queue_status,
-    sending_problems, unfinished_apply, unfinished_renames, unfinished_restores,
+    ServerHost, quarantine_problem, queue_status, sending_problems, unfinished_apply,
+    unfinished_renames, unfinished_restores,
 };
 use mailrook_formation::secret_fingerprint;
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
 use mailrook_migrate_service::fetch_summary;
 use mailrook_recovery_state::Fork;
+use mailrook_sender::{expiring_hold_problems, postmaster_problem};
 use mailrook_web::HealthSource;
 
 use super::running_server::RunningServer;

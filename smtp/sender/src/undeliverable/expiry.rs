@@ -32,8 +32,8 @@ const PAGES_MAX: usize = 100;
 const AFTER_RETENTION: &str = "held as undeliverable for 30 days";
 const WHEN_FULL: &str = "too much mail is held as undeliverable, and neither SPF nor DKIM passed";
 
-/// Expires undeliverable mail in all shards. Passes may overlap, but one node is enough.
-pub struct UndeliverableExpiry {
+/// Expires undeliverable mail in all shards, and [reviews](Self::review) all held mail. Passes may overlap, but one node is enough.
+pub struct HeldMailSweep {
     /// The queue.
     pub queue: Arc<dyn MailQueue>,
     /// Directory in which the failing addresses are published.
@@ -55,8 +55,8 @@ struct HeldJob {
     recipients: Vec<Address>,
 }
 
-impl UndeliverableExpiry {
-    /// Runs one pass.
+impl HeldMailSweep {
+    /// Runs one pass over the undeliverable mail.
     ///
     /// # Errors
     /// Part of the cluster was unreachable. The pass still covers the other shards, and counts only

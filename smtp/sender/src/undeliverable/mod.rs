@@ -1,6 +1,6 @@
 //! Bounds on the mail that is held as undeliverable.
 //!
-//! [`UndeliverableExpiry`] deletes such mail after 30 days, and unauthenticated mail sooner if
+//! [`HeldMailSweep`] deletes such mail after 30 days, and unauthenticated mail sooner if
 //! there is too much. If that is not enough, it publishes the failing addresses, for which
 //! [`FailingTargets`] has new mail deferred.
 
@@ -10,7 +10,6 @@ mod failing_targets;
 mod tests;
 
 pub use expiry::{
-    UNDELIVERABLE_EXPIRY_TICK, UNDELIVERABLE_JOB_OVERHEAD, UNDELIVERABLE_RETENTION,
-    UndeliverableExpiry,
+    HeldMailSweep, UNDELIVERABLE_EXPIRY_TICK, UNDELIVERABLE_JOB_OVERHEAD, UNDELIVERABLE_RETENTION,
 };
 pub use failing_targets::{FailingTargets, FullStore};

@@ -52,8 +52,8 @@ async fn hold(
 }
 
 /// Expiry with room for this many jobs.
-fn expiry(cluster: &MemoryCluster, jobs: u64) -> UndeliverableExpiry {
-    UndeliverableExpiry {
+fn expiry(cluster: &MemoryCluster, jobs: u64) -> HeldMailSweep {
+    HeldMailSweep {
         queue: Arc::new(cluster.clone()),
         directory: Arc::new(cluster.clone()),
         tracer: Tracer::default(),
@@ -81,7 +81,7 @@ async fn only_undeliverable_holds_expire_and_only_after_30_days() {
         hold(&cluster, user, reason, trust, day(since)).await;
     }
     let recorder = Recorder::start("n1", Arc::new(cluster.clone()), Arc::new(cluster.clone()));
-    let expiry = UndeliverableExpiry { tracer: recorder.tracer(), ..expiry(&cluster, 10) };
+    let expiry = HeldMailSweep { tracer: recorder.tracer(), ..expiry(&cluster, 10) };
     expiry.run(Timestamp(day(30).0 - 1)).await.unwrap();
     assert_eq!(queued(&cluster).await.len(), 4);
     expiry.run(day(31)).await.unwrap();

@@ -33,7 +33,6 @@ use self::{
 pub use self::{
     index::{Journal, JournalDestination},
     queued::QueuedMailJournal,
-    writer::is_journal_report,
 };
 use crate::{
     delivery::{

@@ -1,15 +1,16 @@
 //! Finds the archives that get a report of a message, and builds the reports for the queue.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use mailrook_sender::JOURNAL_REPORT_LIFETIME;
 use mailrook_sieve_delivery::offload;
 use mailrook_store_api::{
     AccountDirectory, OutgoingMessage, PreparedMessage, StoreError, batch_jobs,
     meta::PolicySubject,
     shard::{
-        Custody, DeliveryJobInfo, LocalTarget, QueuedEnvelope, QueuedMessageOrigin,
-        QueuedRecipient, TransportRequirements,
+        Custody, LocalTarget, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
+        TransportRequirements,
     },
 };
 use mailrook_types::{AccountId, Address, BlobHash, ReversePath};
@@ -21,18 +22,8 @@ use super::{
 };
 use crate::outgoing::{SignerLookup, without_private_fields};
 
-/// Queue lifetime of a report: a hundred years, so that it never expires.
-const REPORT_LIFETIME: Duration = Duration::from_secs(100 * 365 * 86_400);
-
 /// Segment that a report adds to the log ID of its message.
 const LOG_ID_SEGMENT: &str = "j";
-
-/// True if a listed job is a journal report. Lists omit a message's origin, but nothing else is
-/// queued for decades.
-pub fn is_journal_report(job: &DeliveryJobInfo) -> bool {
-    job.reverse_path == ReversePath::Null
-        && job.expires.saturating_since(job.received) > REPORT_LIFETIME / 2
-}
 
 /// True for the log ID of a report, or of mail that was derived from one, such as its redirect or a
 /// reply to it.
@@ -106,7 +97,7 @@ impl ReportWriter<'_> {
             origin: QueuedMessageOrigin::Journal,
             log_id: format!("{id}-{LOG_ID_SEGMENT}"),
             received: at,
-            expires: at.saturating_add(REPORT_LIFETIME),
+            expires: at.saturating_add(JOURNAL_REPORT_LIFETIME),
             custody: Custody::default(),
         };
         let recipient = QueuedRecipient {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_sender::{HoldCause, HoldRecord, SendingHold, UndeliverableExpiry};
+use mailrook_sender::{HeldMailSweep, HoldCause, HoldRecord, SendingHold};
 use mailrook_shared_state::policies;
 use mailrook_smtp_proto::SmtpServiceKind::Mx;
 use mailrook_store_api::{
@@ -136,7 +136,7 @@ async fn failing_target_is_deferred_while_undeliverable_mail_is_over_its_limit()
     send(&mut own, USER, "<x@elsewhere.test> NOTIFY=NEVER").await;
     rig.run_queue_until_held(1).await;
     for (bytes_max, reply) in [(1, "452 4.3.1"), (1 << 30, "250")] {
-        let expiry = UndeliverableExpiry {
+        let expiry = HeldMailSweep {
             queue: Arc::new(rig.twin.clone()),
             directory: Arc::new(rig.twin.clone()),
             tracer: mailrook_trace::Tracer::default(),

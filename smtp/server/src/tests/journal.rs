@@ -8,6 +8,7 @@ use mailrook_directory::domain_controls::DomainSuspension;
 use mailrook_hooks::smtp_filter::{
     FilterSession, MessageVerdict, ReceivedMessage, SmtpConnectionInfo, SmtpFilter,
 };
+use mailrook_sender::is_journal_report;
 use mailrook_shared_state::policies;
 use mailrook_sharing::delegation::{SendAs, grant_key};
 use mailrook_smtp_proto::SmtpServiceKind::{self, Lmtp, Mx};
@@ -25,7 +26,7 @@ use super::{
     sieve::script,
     submission::user,
 };
-use crate::{DirectSubmission, Journal, JournalDestination, is_journal_report};
+use crate::{DirectSubmission, Journal, JournalDestination};
 
 const ARCHIVE: &str = "in@archive.test";
 

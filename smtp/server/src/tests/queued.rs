@@ -103,7 +103,7 @@ impl Rig {
         let _runner = self.start_queue();
         eventually(Duration::from_secs(60), "the queue to settle", async || {
             let (jobs, _) = self.twin.list_jobs(SHARD, None, None, 500).await.unwrap();
-            jobs.iter().all(|job| crate::is_journal_report(job) && job.attempts > 0)
+            jobs.iter().all(|job| mailrook_sender::is_journal_report(job) && job.attempts > 0)
         })
         .await;
     }

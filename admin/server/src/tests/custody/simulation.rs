@@ -5,7 +5,7 @@
 
 use std::{mem, net::TcpListener, sync::Arc, time::Duration};
 
-use mailrook_sender::{UNDELIVERABLE_JOB_OVERHEAD, UndeliverableExpiry};
+use mailrook_sender::{HeldMailSweep, UNDELIVERABLE_JOB_OVERHEAD};
 use mailrook_store_api::{AccountDirectory, MailQueue};
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, StoreClientId, Timestamp};
@@ -250,7 +250,7 @@ impl Simulation<'_> {
         if self.history.has_clients && time.as_secs() == LONG_WAIT {
             self.review_quarantine(start);
         }
-        let expiry = UndeliverableExpiry {
+        let expiry = HeldMailSweep {
             queue: Arc::new(self.cluster.clone()),
             directory: Arc::new(self.cluster.clone()),
             tracer: self.trace.tracer(),

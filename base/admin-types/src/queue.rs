@@ -4,17 +4,21 @@
 //! An ID consists of the shard (decimal), the message number in that shard (hexadecimal), and the
 //! zero-based destination index. It is therefore unique in the cluster and identifies the shard to
 //! query.
+//!
+//! The queue runner also reports the reason for a hold, and the shards that it cannot reach.
 
 use std::{fmt, str::FromStr};
 
 use mailrook_net::SessionId;
 use mailrook_types::{DeliveryJobId, QueuedMessageId, ShardId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// ID of a queued message, such as `3-1f4a`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String", into = "String")]
 pub struct QueuedMessageName {
     /// Shard that holds the message.
@@ -24,8 +28,9 @@ pub struct QueuedMessageName {
 }
 
 /// ID of a job, the delivery of a message to one destination, such as `3-1f4a.0`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String", into = "String")]
 pub struct QueuedJobName {
     /// Shard that holds the message.
@@ -180,6 +185,44 @@ impl TryFrom<String> for QueuedJobName {
             QueueEntryName::Message(_) => Err(InvalidQueueName(text)),
         }
     }
+}
+
+/// Reason for a hold.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum HoldReason {
+    /// Held by an access rule or a hook
+    Rule,
+    /// Held by `mailrook queue hold` or a lockout
+    Administrator,
+    /// Held automatically, because the account sent too much or caused too many bounces
+    SendingLimit,
+    /// Restored from a backup, and possibly sent already
+    Restore,
+    /// Neither delivered nor bounced; expires after 30 days
+    Undeliverable,
+}
+
+impl fmt::Display for HoldReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            HoldReason::Rule => "rule",
+            HoldReason::Administrator => "administrator",
+            HoldReason::SendingLimit => "sending-limit",
+            HoldReason::Restore => "restore",
+            HoldReason::Undeliverable => "undeliverable",
+        })
+    }
+}
+
+/// A shard that did not respond.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UnreachedShard {
+    /// Shard number; `None` if the list of shards is unavailable.
+    pub shard: Option<u32>,
+    pub why: String,
 }
 
 #[cfg(test)]

@@ -2,20 +2,16 @@
 
 use std::sync::Arc;
 
-use mailrook_admin_api::QueuedJobName;
+use mailrook_admin_types::{HoldReason, QueuedJobName};
 use mailrook_directory::site_domain::SiteDomain;
 use mailrook_mime::encode_quoted_printable;
 use mailrook_store_api::{
     OutgoingMessage, PreparedMessage, StoreError,
-    shard::{DeduplicationKey, DeliveryJobInfo, JobHold, TransportRequirements},
+    shard::{self, DeduplicationKey, DeliveryJobInfo, JobHold, TransportRequirements},
 };
 use mailrook_types::{ShardId, Timestamp};
 
-use super::{
-    postmaster::is_awaited,
-    queue_info::{reason_of, sender},
-};
-use crate::request_handler::RequestHandler;
+use crate::{DsnGenerator, HeldMailSweep, postmaster::is_awaited};
 
 /// Number of jobs that a section describes. It counts the others.
 const LISTED_MAX: usize = 50;
@@ -39,18 +35,18 @@ pub(super) struct DigestSection {
     entries: String,
 }
 
-impl RequestHandler {
+impl HeldMailSweep {
     /// Queues the digest that was `due` at that time. The queue drops another node's duplicate.
     ///
     /// Returns false instead while mail waits for a vacant postmaster: such mail never expires, so
     /// digests would pile up.
     pub(super) async fn send_digest(
         &self,
+        reporter: &DsnGenerator,
         digest: &Digest,
         due: Timestamp,
         now: Timestamp,
     ) -> Result<bool, StoreError> {
-        let reporter = self.host.reporter();
         let hostname = &reporter.hostname;
         let Some(site) = SiteDomain::find(&*self.directory, hostname).await? else {
             return Ok(true);
@@ -105,12 +101,11 @@ impl DigestSection {
         if self.jobs > LISTED_MAX {
             return;
         }
-        let from = sender(job.reverse_path.clone()).map(|from| from.to_string());
         let to = Vec::from_iter(job.recipients.iter().map(|to| to.address.to_string()));
         self.entries += &format!(
-            "{}\r\n  From:    <{}>\r\n  To:      {}\r\n  Reason:  {}: {}\r\n  Expires: {}\r\n\r\n",
+            "{}\r\n  From:    {}\r\n  To:      {}\r\n  Reason:  {}: {}\r\n  Expires: {}\r\n\r\n",
             QueuedJobName { shard, id: job.id },
-            from.unwrap_or_default(),
+            job.reverse_path,
             to.join(", "),
             reason_of(hold.reason),
             hold.description().replace(char::is_control, " "),
@@ -125,5 +120,16 @@ impl DigestSection {
             1..=LISTED_MAX => format!("{title}:\r\n\r\n{entries}"),
             _ => format!("{title} ({LISTED_MAX} of {jobs} jobs):\r\n\r\n{entries}"),
         }
+    }
+}
+
+/// Converts the stored reason for a hold to the one that administrators see.
+pub fn reason_of(reason: shard::HoldReason) -> HoldReason {
+    match reason {
+        shard::HoldReason::Rule => HoldReason::Rule,
+        shard::HoldReason::Administrator => HoldReason::Administrator,
+        shard::HoldReason::SendingLimit => HoldReason::SendingLimit,
+        shard::HoldReason::Restore => HoldReason::Restore,
+        shard::HoldReason::Undeliverable => HoldReason::Undeliverable,
     }
 }

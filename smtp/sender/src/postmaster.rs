@@ -1,16 +1,12 @@
 //! Reports mail that waits because a postmaster has no recipient.
 
-use futures::future::BoxFuture;
-use mailrook_admin_api::{Finding, Severity, Subsystem};
+use futures::{TryStreamExt, future::BoxFuture};
+use mailrook_admin_types::{Finding, Severity, Subsystem};
 use mailrook_directory::site_domain::{SiteDomain, SiteDomainOrigin};
-use mailrook_sender::awaits_postmaster;
-use mailrook_store_api::{
-    AccountDirectory, MailQueue, StoreError, meta::RecipientResolution,
-    shard::limits::JOBS_LISTED_MAX,
-};
+use mailrook_store_api::{AccountDirectory, MailQueue, StoreError, meta::RecipientResolution};
 use mailrook_types::{Address, Domain};
 
-use super::overview::{ShardQueueSummaries, with_timeout};
+use crate::{ShardQueueSummaries, awaits_postmaster, job_pages, with_timeout};
 
 /// Number of oldest jobs read per shard and local domain. Mail that never expires is soon among them.
 const OLDEST_JOBS: u32 = 100;
@@ -75,16 +71,10 @@ pub(super) async fn is_awaited(
         return Ok(false);
     }
     for (shard, _) in ShardQueueSummaries::of_all(queue).await.shards {
-        let mut after = None;
-        loop {
-            let domain = Some(postmaster.domain.clone());
-            let (jobs, next) = queue.list_jobs(shard, after, domain, JOBS_LISTED_MAX).await?;
+        let mut pages = job_pages(queue, shard, Some(postmaster.domain.clone()));
+        while let Some(jobs) = pages.try_next().await? {
             if jobs.iter().any(|job| job.recipients.iter().any(awaits_postmaster)) {
                 return Ok(true);
-            }
-            after = next;
-            if after.is_none() {
-                break;
             }
         }
     }

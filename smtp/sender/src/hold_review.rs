@@ -7,15 +7,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures::future::BoxFuture;
-use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_sender::{UNDELIVERABLE_JOB_OVERHEAD, UNDELIVERABLE_RETENTION as RETENTION};
+use futures::StreamExt;
+use mailrook_admin_types::{Finding, Severity, Subsystem};
 use mailrook_shared_state::{Codec, Setting};
-use mailrook_smtp_server::is_journal_report;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shard::{
-        DeliveryJobInfo, HoldReason, JobEdit, JobEditOutcome, JobHold, JobSelection,
+        DeliveryJobInfo, HoldKind, HoldReason, JobEdit, JobEditOutcome, JobHold, JobSelection,
         limits::JOBS_LISTED_MAX,
     },
 };
@@ -23,10 +21,11 @@ use mailrook_trace::{EventClass, TraceEvent, TraceStep};
 use mailrook_types::{ShardId, Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    ShardQueueSummaries, digest::Digest, hook_hold, overview::with_timeout, undeliverable_totals,
+use crate::{
+    DsnGenerator, HeldMailSweep, ShardQueueSummaries, UNDELIVERABLE_JOB_OVERHEAD,
+    UNDELIVERABLE_RETENTION as RETENTION, hold_digest::Digest, is_journal_report, job_pages,
+    undeliverable_totals, with_timeout,
 };
-use crate::request_handler::RequestHandler;
 
 /// Interval between reviews. A review scans a shard only for a digest, or if it has old mail.
 pub const HOLD_REVIEW_TICK: Duration = Duration::from_secs(60);
@@ -64,7 +63,7 @@ struct ReviewState {
 
 /// Times before which no mail expires by age.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Grace {
+pub struct Grace {
     /// `None` if quarantined mail does not expire.
     quarantine: Option<Timestamp>,
     notice_ends: Option<Timestamp>,
@@ -119,7 +118,7 @@ pub async fn is_expiry_announced(
 }
 
 /// Returns the time at which mail under this hold is deleted, if it is.
-pub(super) fn hold_expiry(hold: &JobHold, grace: Grace) -> Option<Timestamp> {
+pub fn hold_expiry(hold: &JobHold, grace: Grace) -> Option<Timestamp> {
     let by_age = hold.since.saturating_add(RETENTION);
     let expires = by_age.max(grace.notice_ends.unwrap_or(by_age));
     match hold.is_expiring_quarantine() {
@@ -128,24 +127,30 @@ pub(super) fn hold_expiry(hold: &JobHold, grace: Grace) -> Option<Timestamp> {
     }
 }
 
-impl RequestHandler {
+/// Reads the grace periods, if they matter for these jobs.
+pub async fn expiry_grace(directory: &dyn AccountDirectory, jobs: &[DeliveryJobInfo]) -> Grace {
+    let matters = (jobs.iter().flat_map(|job| &job.hold))
+        .any(|hold| hold.is_expiring_quarantine() || hold.reason == HoldReason::Undeliverable);
+    if !matters {
+        return Grace::default();
+    }
+    let state = with_timeout(STATE.get(directory)).await;
+    let mut grace = state.ok().flatten().map(ReviewState::grace).unwrap_or_default();
+    grace.quarantine.get_or_insert_with(Timestamp::now);
+    grace
+}
+
+/// Returns the job's hold if a hook placed it.
+pub fn hook_hold(job: &DeliveryJobInfo) -> Option<&JobHold> {
+    job.hold.as_ref().filter(|hold| hold.kind() == HoldKind::Hook)
+}
+
+impl HeldMailSweep {
     /// Reviews the shards that respond. Reviews may overlap, but one node is enough.
     ///
     /// # Errors
     /// The directory was unreachable, or the digest or an expiry failed.
-    pub fn review_held_mail(
-        &self,
-        now: Timestamp,
-        undeliverable_bytes_max: u64,
-    ) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(self.review_held_mail_unboxed(now, undeliverable_bytes_max))
-    }
-
-    async fn review_held_mail_unboxed(
-        &self,
-        now: Timestamp,
-        undeliverable_bytes_max: u64,
-    ) -> Result<(), StoreError> {
+    pub async fn review(&self, reporter: &DsnGenerator, now: Timestamp) -> Result<(), StoreError> {
         let (queue, directory) = (&*self.queue, &*self.directory);
         let (mut occupied, mut with_old_mail) = (Vec::new(), Vec::new());
         let summaries = ShardQueueSummaries::of_all(queue).await;
@@ -178,13 +183,13 @@ impl RequestHandler {
         for (_, totals) in undeliverable_totals(queue, &occupied).await {
             used += totals.bytes + totals.jobs * UNDELIVERABLE_JOB_OVERHEAD;
         }
-        state.is_nearly_full = used > undeliverable_bytes_max / 5 * 4;
+        state.is_nearly_full = used > self.bytes_max / 5 * 4;
         state.first_expiry = scan.first_expiry;
         let mut sent = Ok(false);
         if is_digest_due && scan.digest.is_empty() {
             state.next_digest = now.saturating_add(DIGEST_DELAY);
         } else if is_digest_due {
-            sent = self.send_digest(&scan.digest, state.next_digest, now).await;
+            sent = self.send_digest(reporter, &scan.digest, state.next_digest, now).await;
             if let Ok(is_queued) = sent {
                 state.next_digest = now.saturating_add(DIGEST_INTERVAL);
                 // The holds of a missing shard or a skipped digest are still new for the next one.
@@ -199,19 +204,6 @@ impl RequestHandler {
         self.expire_quarantine(scan, now).await.and(sent).map(drop)
     }
 
-    /// Reads the grace periods, if they matter for these jobs.
-    pub(super) async fn expiry_grace(&self, jobs: &[DeliveryJobInfo]) -> Grace {
-        let matters = (jobs.iter().flat_map(|job| &job.hold))
-            .any(|hold| hold.is_expiring_quarantine() || hold.reason == HoldReason::Undeliverable);
-        if !matters {
-            return Grace::default();
-        }
-        let state = with_timeout(STATE.get(&*self.directory)).await;
-        let mut grace = state.ok().flatten().map(ReviewState::grace).unwrap_or_default();
-        grace.quarantine.get_or_insert_with(Timestamp::now);
-        grace
-    }
-
     async fn scan_holds(
         &self,
         shards: &[ShardId],
@@ -220,19 +212,11 @@ impl RequestHandler {
     ) -> HoldScan {
         let mut scan = HoldScan::default();
         for shard in shards {
-            let mut after = None;
-            loop {
-                let page = self.queue.list_jobs(*shard, after, None, JOBS_LISTED_MAX);
-                let Ok((jobs, next)) = page.await else {
-                    scan.is_partial = true;
-                    break;
-                };
-                for job in jobs {
+            let mut pages = job_pages(&*self.queue, *shard, None);
+            while let Some(page) = pages.next().await {
+                scan.is_partial |= page.is_err();
+                for job in page.unwrap_or_default() {
                     scan.add(*shard, job, state, now);
-                }
-                after = next;
-                if after.is_none() {
-                    break;
                 }
             }
         }
@@ -280,7 +264,7 @@ impl RequestHandler {
                 let why = "in quarantine for 30 days";
                 event.steps.push(TraceStep::for_address("hold expired", &to.address, why));
             }
-            self.host.tracer().record(EventClass::Mail, event);
+            self.tracer.record(EventClass::Mail, event);
         }
         Ok(())
     }
