@@ -56,10 +56,7 @@ impl QuotaServices<'_> {
 
 impl Visit<'_> {
     /// Ends the kept mail that is beyond its limits.
-    pub(crate) async fn end_kept_mail(
-        &mut self,
-        services: QuotaServices<'_>,
-    ) -> Result<(), SweepError> {
+    pub(crate) async fn end_kept_mail(&mut self) -> Result<(), SweepError> {
         let (account, page, state) = (self.record.id, self.page, self.kept);
         if state.messages == 0 || state.retention.has_legal_hold || self.policy.has_legal_hold {
             return Ok(());
@@ -80,11 +77,11 @@ impl Visit<'_> {
         };
         let is_short = limits.exceeds_quota(&state) || page.needs_space(self.record.shard);
         if !(page.expires_mail || keep_deleted.is_zero() || is_short)
-            || services.is_changing_domain(self.record).await?
+            || self.services.is_changing_domain(self.record).await?
         {
             return Ok(());
         }
-        let before = KeptNotes::read(services.tables, account).await?;
+        let before = KeptNotes::read(self.services.tables, account).await?;
         let mut notes =
             KeptNotes { reviewed_changes: state.version.saturating_sub(1), ..before.clone() };
         notes.sightings.retain(|(_, seen)| *seen <= page.now.saturating_add(DATE_TOLERANCE));
@@ -92,15 +89,15 @@ impl Visit<'_> {
         // After a legal hold, the mail that only it has kept may be anywhere. That mail goes first.
         let needs_review = notes.reviewed_changes != before.reviewed_changes
             || (page.expires_mail && hour % REVIEW_HOURS == account.0 % REVIEW_HOURS);
-        if needs_review && !self.scan(services, by_age, &mut notes, true).await? {
+        if needs_review && !self.scan(by_age, &mut notes, true).await? {
             return Ok(());
         }
-        if !self.scan(services, limits, &mut notes, false).await? {
+        if !self.scan(limits, &mut notes, false).await? {
             return Ok(());
         }
         notes.sightings.retain(|(_, seen)| *seen >= cutoff);
         if notes != before {
-            notes.write(services.tables, account, page.now).await?;
+            notes.write(self.services.tables, account, page.now).await?;
         }
         Ok(())
     }
@@ -109,7 +106,6 @@ impl Visit<'_> {
     /// false if the account's mail may not be ended now.
     async fn scan(
         &mut self,
-        services: QuotaServices<'_>,
         limits: KeptLimits,
         notes: &mut KeptNotes,
         reads_all: bool,
@@ -123,14 +119,16 @@ impl Visit<'_> {
             let read =
                 retention_call::messages(record.id, UidSet::from_range(from..=Uid::MAX), limit);
             let mut batch =
-                services.mailstore.read_account(record.id, read).await?.unwrap_or_default();
+                self.services.mailstore.read_account(record.id, read).await?.unwrap_or_default();
             batch.truncate(usize::try_from(unread).unwrap_or(usize::MAX));
             (first, unread) = (None, unread - batch.len() as u64);
             limit = BatchSize::new(BATCH_MESSAGES as usize).get_u32();
             if limits.exceeds_quota(&self.kept) {
                 // The user may have restored mail since, or another node may have ended some.
-                let read =
-                    services.mailstore.read_account(record.id, retention_call::state(record.id));
+                let read = self
+                    .services
+                    .mailstore
+                    .read_account(record.id, retention_call::state(record.id));
                 self.kept = read.await?.unwrap_or_default();
             }
             let (mut left, mut ending, mut reasons) = (self.kept, Vec::new(), BTreeSet::new());
@@ -154,7 +152,7 @@ impl Visit<'_> {
                 reasons.insert(reason);
             }
             if !ending.is_empty() {
-                let Some(messages) = self.end_messages(services, ending).await? else {
+                let Some(messages) = self.end_messages(ending).await? else {
                     return Ok(false);
                 };
                 info!(user = %record.address, messages, ?reasons, "ended kept mail");
@@ -165,20 +163,16 @@ impl Visit<'_> {
     }
 
     /// Ends messages, and returns their number; `None` if the directory no longer allows it.
-    async fn end_messages(
-        &self,
-        services: QuotaServices<'_>,
-        messages: Vec<MessageId>,
-    ) -> Result<Option<u64>, SweepError> {
-        let (record, directory) = (self.record, services.directory);
+    async fn end_messages(&self, messages: Vec<MessageId>) -> Result<Option<u64>, SweepError> {
+        let (record, directory) = (self.record, self.services.directory);
         if RetentionPolicy::read(directory, record).await? != self.policy
-            || services.is_changing_domain(record).await?
+            || self.services.is_changing_domain(record).await?
         {
             return Ok(None);
         }
-        let mut sequence = services.mailstore.open_operation_sequence().await?;
+        let mut sequence = self.services.mailstore.open_operation_sequence().await?;
         let end = retention_call::end(messages);
-        match services.mailstore.write_account(&mut sequence, record.id, end).await? {
+        match self.services.mailstore.write_account(&mut sequence, record.id, end).await? {
             Ok(ended) => Ok(Some(ended)),
             Err(CommandRefusal::NoSuchAccount) => Ok(None),
             Err(refusal) => Err(SweepError::Refused(format!("cannot end kept mail: {refusal}"))),

@@ -258,6 +258,7 @@ impl QuotaSweeper {
             let has_legal_hold =
                 RetentionPolicy::owners(record).iter().any(|owner| legal_holds.contains(owner));
             visits.push(Visit {
+                services,
                 page: &conditions,
                 record,
                 limit: (has_own || ever_had_defaults).then(|| defaults.limit(record)),
@@ -268,7 +269,7 @@ impl QuotaSweeper {
                 expiring: Vec::new(),
             });
         }
-        let results = run_visits(services, &mut visits, !awaits_merge).await;
+        let results = run_visits(&mut visits, !awaits_merge).await;
         for (visit, result) in visits.iter().zip(results) {
             pass.count(visit, result);
         }
@@ -280,14 +281,10 @@ impl QuotaSweeper {
 
 /// Checks all accounts, and then `cleans` them. The short timeout of the checks reveals a silent shard,
 /// whose accounts then have nothing to clean.
-async fn run_visits(
-    services: QuotaServices<'_>,
-    visits: &mut [Visit<'_>],
-    cleans: bool,
-) -> Vec<Result<(), SweepError>> {
+async fn run_visits(visits: &mut [Visit<'_>], cleans: bool) -> Vec<Result<(), SweepError>> {
     let mut checks: Vec<ShardTask<'_, ()>> = Vec::new();
     for visit in &mut *visits {
-        checks.push((visit.record.shard, Box::pin(visit.check(services))));
+        checks.push((visit.record.shard, Box::pin(visit.check())));
     }
     let checked = run_on_shards(checks, CHECK_TIMEOUT).await;
     if !cleans {
@@ -295,7 +292,7 @@ async fn run_visits(
     }
     let mut cleanings: Vec<ShardTask<'_, ()>> = Vec::new();
     for visit in visits {
-        cleanings.push((visit.record.shard, Box::pin(visit.clean(services))));
+        cleanings.push((visit.record.shard, Box::pin(visit.clean())));
     }
     let cleaned = run_on_shards(cleanings, CLEAN_TIMEOUT).await;
     checked.into_iter().zip(cleaned).map(|(checked, cleaned)| checked.and(cleaned)).collect()

@@ -29,6 +29,7 @@ pub(crate) struct PageConditions {
 
 /// Visit of one account. Its results outlast the failure of a later step.
 pub(crate) struct Visit<'a> {
+    pub(crate) services: QuotaServices<'a>,
     pub(crate) page: &'a PageConditions,
     pub(crate) record: &'a AccountRecord,
     /// Quota limits that the account's shard should enforce; `None` if the account cannot have any.
@@ -60,49 +61,48 @@ impl PageConditions {
 
 impl Visit<'_> {
     /// Takes the steps that are quick for any account.
-    pub(crate) async fn check(&mut self, services: QuotaServices<'_>) -> Result<(), SweepError> {
+    pub(crate) async fn check(&mut self) -> Result<(), SweepError> {
         let record = self.record;
         let is_staged = (record.address.local.as_str()).starts_with(RESTORE_STAGING_PREFIX);
         let is_served = record.home.is_here() && !is_staged;
         // The shard must know what to keep before mail expires.
         if self.page.may_have_kept_mail && !is_staged {
-            self.kept = services.repair_retention(record, self.policy).await?.unwrap_or_default();
+            self.kept =
+                self.services.repair_retention(record, self.policy).await?.unwrap_or_default();
         }
         // Expiry comes first, as it may make a warning unnecessary.
         let expired = match is_served {
-            true => self.expire_trash_and_junk(services).await,
+            true => self.expire_trash_and_junk().await,
             false => Ok(()),
         };
         let usage = match self.limit {
-            Some(limit) => services.enforce_quota(record.id, limit).await?,
+            Some(limit) => self.services.enforce_quota(record.id, limit).await?,
             None => None,
         };
         let Some(usage) = usage.filter(|_| is_served) else {
             return expired;
         };
         self.used_percent = used_percent(&usage);
-        expired.and(services.warn_of_quota(record, &usage, self.page.now).await)
+        expired.and(self.services.warn_of_quota(record, &usage, self.page.now).await)
     }
 
     /// Takes the steps whose duration depends on the account's size.
-    pub(crate) async fn clean(&mut self, services: QuotaServices<'_>) -> Result<(), SweepError> {
-        let ended = self.end_kept_mail(services).await;
-        ended.and(services.expire_mail(self.record, &self.expiring).await)
+    pub(crate) async fn clean(&mut self) -> Result<(), SweepError> {
+        let ended = self.end_kept_mail().await;
+        ended.and(self.services.expire_mail(self.record, &self.expiring).await)
     }
 
-    async fn expire_trash_and_junk(
-        &mut self,
-        services: QuotaServices<'_>,
-    ) -> Result<(), SweepError> {
+    async fn expire_trash_and_junk(&mut self) -> Result<(), SweepError> {
         let (record, page) = (self.record, self.page);
         let (Some(clock), true) = (&page.clock, page.expires_mail) else {
             return Ok(());
         };
-        let all = services.expiring_mailboxes(record, self.policy.ages, clock, page.now).await?;
+        let all =
+            self.services.expiring_mailboxes(record, self.policy.ages, clock, page.now).await?;
         let (first, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|expiring| {
             matches!(expiring.mailbox.special_use, Some(SpecialUse::Trash | SpecialUse::Junk))
         });
         self.expiring = others;
-        services.expire_mail(record, &first).await
+        self.services.expire_mail(record, &first).await
     }
 }

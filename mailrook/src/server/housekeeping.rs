@@ -1,9 +1,8 @@
 //! Housekeeping jobs, which remove expired data and complete what another node left unfinished.
 
-use std::{fmt::Display, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt, future::BoxFuture};
-use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
+use mailrook_admin_cluster::UPGRADE_TICK;
 use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, NODE_ADDRESSES_TICK,
@@ -14,7 +13,6 @@ use mailrook_cluster::simulation::run_blocking;
 use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_quota_sweep::{QUOTA_SWEEP_TICK, QuotaSweeper};
-use mailrook_recovery_state::prune_staged;
 use mailrook_sender::{
     HOLD_REVIEW_TICK, HeldMailSweep, QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK,
     is_expiry_announced, measure_quarantine,
@@ -53,9 +51,9 @@ const PURGE_TICK: Duration = Duration::from_secs(1);
 
 const ACCOUNT_REMOVAL: &str = "account-removal";
 
-/// Context of the jobs that only the leader of the meta group runs.
+/// Context of the periodic jobs.
 #[derive(Clone)]
-struct Leader {
+struct Site {
     running: Arc<RunningServer>,
     client: StoreClient,
     admin: RequestHandler,
@@ -68,112 +66,87 @@ pub(super) fn start(
     client: &StoreClient,
     admin: &RequestHandler,
 ) {
+    let site = || Site { running: running.clone(), client: client.clone(), admin: admin.clone() };
+    let on_leader = |interval| {
+        let running = Arc::clone(running);
+        Schedule::every(interval).only_if(move || leads_meta_group(&running))
+    };
     jobs.spawn(ACCOUNT_REMOVAL, client.clone(), |client| Box::pin(complete_removals(client)));
-    jobs.spawn_periodic(
-        "data-expiry",
-        Schedule::every(EVERY),
-        (Arc::clone(running), client.clone()),
-        |(running, client)| Box::pin(remove_expired(running, client)),
-    );
+    jobs.spawn_periodic("data-expiry", Schedule::every(EVERY), site(), |it| {
+        Box::pin(remove_expired(&it.running, &it.client))
+    });
     jobs.spawn_periodic("purge", purge_schedule(running), client.clone(), |client| {
         Box::pin(async move { client.remove_expired_if_idle().await.map(drop) })
     });
     jobs.spawn_periodic("table-index", Schedule::every(EVERY), client.clone(), |client| {
         Box::pin(async move { client.index_tables().await.map(drop) })
     });
-    jobs.spawn_periodic(
-        "quarantine-check",
-        Schedule::every(EVERY),
-        Arc::clone(running),
-        |running| Box::pin(check_quarantine(running)),
-    );
-    jobs.spawn_periodic(
-        "node-addresses",
-        Schedule::every(NODE_ADDRESSES_TICK),
-        admin.clone(),
-        |admin| admin.publish_site_addresses(),
-    );
-    Leader { running: Arc::clone(running), client: client.clone(), admin: admin.clone() }
-        .start(jobs);
+    jobs.spawn_periodic("quarantine-check", Schedule::every(EVERY), site(), |it| {
+        Box::pin(check_quarantine(&it.running))
+    });
+    jobs.spawn_periodic("undo-send", on_leader(UNDO_CHECK_INTERVAL), client.clone(), |client| {
+        complete_interrupted_undos(client, client)
+    });
+    let mailboxes = ScheduledMailboxes(client.clone());
+    jobs.spawn_periodic("scheduled-mail", on_leader(UNDO_CHECK_INTERVAL), mailboxes, |it| {
+        Box::pin(it.sweep())
+    });
+    jobs.spawn_periodic("staged-accounts", on_leader(EVERY), client.clone(), |client| {
+        Box::pin(mailrook_recovery_state::prune_staged(client))
+    });
+    jobs.spawn_periodic("rule-expiry", on_leader(RULE_EXPIRY_TICK), site(), |it| {
+        it.admin.remove_expired_rules()
+    });
+    let schedule = on_leader(UNDELIVERABLE_EXPIRY_TICK);
+    jobs.spawn_periodic("undeliverable-expiry", schedule, site(), |it| Box::pin(it.expire_held()));
+    jobs.spawn_periodic("quarantine-limit", on_leader(QUARANTINE_TICK), site(), |it| {
+        let bytes_max = it.running.config.read().outgoing.quarantine_size_max.0;
+        measure_quarantine(&it.client, &it.client, bytes_max)
+    });
+    jobs.spawn_periodic("hold-review", on_leader(HOLD_REVIEW_TICK), site(), |it| {
+        Box::pin(async { it.held_mail().review(&it.running.reporter(), confirmed_now()).await })
+    });
+    jobs.spawn_periodic("report-collection", on_leader(REPORT_COLLECTION_TICK), site(), |it| {
+        it.admin.collect_reports()
+    });
+    jobs.spawn_periodic("dkim-rotation", on_leader(DKIM_ROTATION_TICK), site(), |it| {
+        it.admin.rotate_dkim_keys()
+    });
+    jobs.spawn_periodic("forwarding-binding", on_leader(FORWARDING_SWEEP_TICK), site(), |it| {
+        it.admin.sieve.bind_forwardings(&it.client)
+    });
+    jobs.spawn_periodic("node-addresses", Schedule::every(NODE_ADDRESSES_TICK), site(), |it| {
+        it.admin.publish_site_addresses()
+    });
+    let schedule = on_leader(SUBSCRIPTION_SWEEP_TICK);
+    jobs.spawn_stateful("subscription-binding", schedule, site(), |it, is_done| {
+        Box::pin(bind_subscriptions(&it.admin, is_done))
+    });
+    jobs.spawn_stateful("quota-sweep", on_leader(QUOTA_SWEEP_TICK), site(), |it, sweeper| {
+        QuotaSweeper::tick(sweeper, it.admin.quota_services(), Timestamp::now())
+    });
+    jobs.spawn_stateful("feature-level", on_leader(UPGRADE_TICK), site(), |it, timer| {
+        Box::pin(async move { Some(it.running.upgrade()?.tick(timer).await) })
+    });
+    if (running.store.read().as_ref()).is_some_and(|store| store.cluster.is_some()) {
+        jobs.spawn_periodic("replica-count", on_leader(REPLICA_COUNT_TICK), site(), |it| {
+            Box::pin(it.admin.restore_replica_count())
+        });
+        jobs.spawn_stateful(
+            "auto-rebalance",
+            on_leader(AUTO_REBALANCE_TICK),
+            site(),
+            |it, state| Box::pin(async move { Some(AutoRebalancer::tick(state, &it.admin).await) }),
+        );
+    }
 }
 
-impl Leader {
-    fn start(&self, jobs: &mut Supervisor) {
-        self.spawn(jobs, "undo-send", UNDO_CHECK_INTERVAL, |it| {
-            complete_interrupted_undos(&it.client, &it.client)
-        });
-        self.spawn(jobs, "scheduled-mail", UNDO_CHECK_INTERVAL, |it| {
-            Box::pin(async { ScheduledMailboxes(it.client.clone()).sweep().await })
-        });
-        self.spawn(jobs, "staged-accounts", EVERY, |it| Box::pin(prune_staged(&it.client)));
-        self.spawn(jobs, "rule-expiry", RULE_EXPIRY_TICK, |it| it.admin.remove_expired_rules());
-        self.spawn(jobs, "undeliverable-expiry", UNDELIVERABLE_EXPIRY_TICK, |it| {
-            Box::pin(it.expire_undeliverable())
-        });
-        self.spawn(jobs, "quarantine-limit", QUARANTINE_TICK, |it| {
-            let bytes_max = it.running.config.read().outgoing.quarantine_size_max.0;
-            measure_quarantine(&it.client, &it.client, bytes_max)
-        });
-        self.spawn(jobs, "hold-review", HOLD_REVIEW_TICK, |it| Box::pin(it.review_held_mail()));
-        self.spawn(jobs, "report-collection", REPORT_COLLECTION_TICK, |it| {
-            it.admin.collect_reports()
-        });
-        self.spawn(jobs, "dkim-rotation", DKIM_ROTATION_TICK, |it| it.admin.rotate_dkim_keys());
-        self.spawn(jobs, "forwarding-binding", FORWARDING_SWEEP_TICK, |it| {
-            it.admin.sieve.bind_forwardings(&it.client)
-        });
-        jobs.spawn_stateful(
-            "subscription-binding",
-            self.every(SUBSCRIPTION_SWEEP_TICK),
-            self.clone(),
-            |it, is_done| Box::pin(bind_subscriptions(&it.admin, is_done)),
-        );
-        jobs.spawn_stateful(
-            "quota-sweep",
-            self.every(QUOTA_SWEEP_TICK),
-            self.clone(),
-            |it, sweeper| QuotaSweeper::tick(sweeper, it.admin.quota_services(), Timestamp::now()),
-        );
-        jobs.spawn_stateful(
-            "feature-level",
-            self.every(UPGRADE_TICK),
-            self.clone(),
-            |it, timer: &mut UpgradeTimer| {
-                Box::pin(async move { Some(it.running.upgrade()?.tick(timer).await) })
-            },
-        );
-        if (self.running.store.read().as_ref()).is_some_and(|store| store.cluster.is_some()) {
-            self.spawn(jobs, "replica-count", REPLICA_COUNT_TICK, |it| {
-                Box::pin(it.admin.restore_replica_count())
-            });
-            jobs.spawn_stateful(
-                "auto-rebalance",
-                self.every(AUTO_REBALANCE_TICK),
-                self.clone(),
-                |it, rebalancer| Box::pin(AutoRebalancer::tick(rebalancer, &it.admin).map(Some)),
-            );
-        }
-    }
-
-    fn spawn<E: Display + 'static>(
-        &self,
-        jobs: &mut Supervisor,
-        name: &'static str,
-        interval: Duration,
-        run: fn(&Leader) -> BoxFuture<'_, Result<(), E>>,
-    ) {
-        jobs.spawn_periodic(name, self.every(interval), self.clone(), run);
-    }
-
-    async fn expire_undeliverable(&self) -> Result<(), StoreError> {
+impl Site {
+    async fn expire_held(&self) -> Result<(), StoreError> {
         let now = confirmed_now();
         // At time zero no mail is old, so only the size limit applies.
         let is_announced = is_expiry_announced(&self.client, now).await?;
         self.held_mail().run(if is_announced { now } else { Timestamp(0) }).await
-    }
-
-    async fn review_held_mail(&self) -> Result<(), StoreError> {
-        self.held_mail().review(&self.running.reporter(), confirmed_now()).await
     }
 
     fn held_mail(&self) -> HeldMailSweep {
@@ -183,11 +156,6 @@ impl Leader {
             tracer: self.running.tracer.clone(),
             bytes_max: self.running.config.read().outgoing.undeliverable_size_max.0,
         }
-    }
-
-    fn every(&self, interval: Duration) -> Schedule {
-        let running = Arc::clone(&self.running);
-        Schedule::every(interval).only_if(move || leads_meta_group(&running))
     }
 }
 
