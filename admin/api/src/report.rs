@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::{Target, operation::operations};
+use crate::{ReportMailbox, Target, operation::operations};
 
 /// Maximum size of an imported file, chosen so that its Base64 encoding fits in a request.
 pub const REPORT_FILE_BYTES_MAX: usize = 1_500_000;
@@ -252,15 +252,4 @@ pub struct ReportDescription {
     /// Number of messages (DMARC) or sessions (TLS) that the report covers.
     pub total: u64,
     pub failed: u64,
-}
-
-/// Account whose mail is searched for DMARC and TLS reports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ReportMailbox {
-    pub account: Address,
-    /// True if an administrator added the account.
-    pub added: bool,
-    /// Domains for which the account receives the postmaster's mail.
-    pub postmaster_of: Vec<Domain>,
 }

@@ -106,7 +106,6 @@ pub use node_name::find_node;
 pub use pair::check_merged;
 pub use queue::{quarantine_problem, queue_status, undeliverable_backlog};
 pub use records::{PublicSite, mx_hosts};
-pub use reports::REPORT_COLLECTION_TICK;
 use request_handler::AdminError;
 pub use request_handler::{ClusterHost, RequestHandler, ServerHost};
 pub use sending::sending_problems;

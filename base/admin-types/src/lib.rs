@@ -17,6 +17,7 @@ mod finding;
 mod kept_mail;
 pub mod metrics;
 mod queue;
+mod report;
 mod session;
 
 pub use account_sync::{
@@ -29,6 +30,7 @@ pub use finding::{Finding, FindingKind, Severity, Subsystem};
 pub use kept_mail::KeptMailTotals;
 pub use mailrook_types::RESTORE_STAGING_PREFIX;
 pub use queue::*;
+pub use report::ReportMailbox;
 pub use session::{
     BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,
     SessionsEnded, UnreachedNode, format_duration_ms,

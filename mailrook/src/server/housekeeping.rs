@@ -5,14 +5,15 @@ use std::{sync::Arc, time::Duration};
 use mailrook_admin_cluster::UPGRADE_TICK;
 use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
-    AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, NODE_ADDRESSES_TICK,
-    REPORT_COLLECTION_TICK, RequestHandler, ServerHost,
+    AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, NODE_ADDRESSES_TICK, RequestHandler,
+    ServerHost,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
 use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_quota_sweep::{QUOTA_SWEEP_TICK, QuotaSweeper};
+use mailrook_reports::received::REPORT_COLLECTION_TICK;
 use mailrook_sender::{
     HOLD_REVIEW_TICK, HeldMailSweep, QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK,
     is_expiry_announced, measure_quarantine,
@@ -107,7 +108,7 @@ pub(super) fn start(
         Box::pin(async { it.held_mail().review(&it.running.reporter(), confirmed_now()).await })
     });
     jobs.spawn_periodic("report-collection", on_leader(REPORT_COLLECTION_TICK), site(), |it| {
-        it.admin.collect_reports()
+        Box::pin(async { it.admin.report_reader().collect_reports().await })
     });
     jobs.spawn_periodic("dkim-rotation", on_leader(DKIM_ROTATION_TICK), site(), |it| {
         it.admin.rotate_dkim_keys()

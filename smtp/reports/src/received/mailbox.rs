@@ -1,17 +1,27 @@
-//! Reads the reports in an account's new mail. Messages and their flags are never modified.
+//! Reads the reports in the report mailboxes' new mail. Messages and their flags are never modified.
 //!
 //! The table of cursors has an entry per account, with the first unread UID of each mailbox. A cursor
 //! advances only after its reports are stored. If it is lost or overwritten, mail is read again, and
 //! the archive ignores the duplicates.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use mailrook_shared_state::{Codec, Table, table_ids::REPORT_CURSORS};
+use futures::future::BoxFuture;
+use mailrook_admin_types::ReportMailbox;
+use mailrook_directory::sweep::SweepError;
+use mailrook_shared_state::{
+    Codec, Table,
+    policies::{self, Policy},
+    table_ids::REPORT_CURSORS,
+};
 use mailrook_store_api::{
-    BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError,
+    BODY_READ_MAX, DirectoryCalls, Mailstore, ParsedMessageDetail, StoreError,
+    meta::{LocalRecipient, PolicyKind, PolicySubject, RecipientResolution, meta_list},
     shard::{MailboxStatus, MessageDetail},
 };
-use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp, Uid, UidSet, UidValidity};
+use mailrook_types::{
+    AccountId, Address, MailboxId, SpecialUse, Timestamp, Uid, UidSet, UidValidity,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -22,6 +32,10 @@ use super::{
     report::{ReportError, bounded_line},
 };
 
+/// Interval between two passes over the report mailboxes.
+pub const REPORT_COLLECTION_TICK: Duration = Duration::from_secs(5 * 60);
+/// Time after which a request stops reading mail, well before its deadline.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 /// Maximum size of a message with reports.
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 /// Maximum number of reports in a message. Each rewrites a day's entry, and an attacker can pack a
@@ -39,6 +53,14 @@ pub struct ReportMailboxReader {
     pub archive: ReportArchive,
 }
 
+/// Policy record that marks an account as a mailbox to scan for incoming DMARC and TLS reports.
+#[derive(Serialize, Deserialize)]
+pub struct AddedReportMailbox {}
+
+impl Policy for AddedReportMailbox {
+    const KIND: PolicyKind = PolicyKind::REPORT_MAILBOX;
+}
+
 /// Lowest UID in each mailbox that has not been scanned for reports yet.
 type Cursors = BTreeMap<(MailboxId, UidValidity), Uid>;
 
@@ -51,6 +73,84 @@ enum StoredCursors {
 }
 
 impl ReportMailboxReader {
+    /// Reads all new mail of the report mailboxes. An account that cannot be read does not stop the
+    /// others.
+    ///
+    /// # Errors
+    /// Returns the first failure.
+    pub fn collect_reports(&self) -> BoxFuture<'_, Result<(), SweepError>> {
+        Box::pin(async move {
+            let (mut from, mut first_error) = (Some(0), None);
+            while let Some(position) = from {
+                let errors;
+                (from, errors) = self.read_report_mailboxes(position).await?;
+                first_error = first_error.or(errors.into_iter().next());
+            }
+            first_error.map_or(Ok(()), |error| Err(SweepError::Unavailable(error)))
+        })
+    }
+
+    /// Reads the report mailboxes, starting at account ID `from`. Returns the ID to continue with,
+    /// and the errors.
+    pub async fn read_report_mailboxes(
+        &self,
+        from: u64,
+    ) -> Result<(Option<u64>, Vec<String>), StoreError> {
+        let mailboxes = self.report_mailboxes().await?.split_off(&AccountId(from));
+        let deadline = Instant::now() + CATCH_UP_TIME;
+        let mut errors = Vec::new();
+        for (id, mailbox) in mailboxes {
+            if Instant::now() >= deadline {
+                return Ok((Some(id.0), errors));
+            }
+            match self.read_new_mail(id, deadline).await {
+                Ok(true) => {}
+                Ok(false) => return Ok((Some(id.0), errors)),
+                Err(error) => {
+                    errors.push(format!("cannot read the mail of {}: {error}", mailbox.account));
+                }
+            }
+        }
+        Ok((None, errors))
+    }
+
+    /// Lists the accounts added as report mailboxes, and those that receive mail for the address in
+    /// the suggested DMARC and TLSRPT records.
+    pub async fn report_mailboxes(&self) -> Result<BTreeMap<AccountId, ReportMailbox>, StoreError> {
+        let mailbox = |account, added| ReportMailbox { account, added, postmaster_of: Vec::new() };
+        let mut found = BTreeMap::new();
+        for record in policies::list::<AddedReportMailbox>(&*self.archive.directory, None).await? {
+            if let PolicySubject::Account(id) = record.key.owner
+                && let Some(account) = self.archive.directory.account_by_id(id).await?
+            {
+                found.insert(id, mailbox(account.address, true));
+            }
+        }
+        let mut domains = self.archive.directory.list(meta_list::domains());
+        while let Some(record) = domains.next_record().await? {
+            let domain = record.domain;
+            let Ok(postmaster) = Address::parse(&format!("postmaster@{domain}")) else {
+                continue;
+            };
+            for LocalRecipient { account, address, .. } in self.recipients_of(&postmaster).await? {
+                let entry = found.entry(account).or_insert_with(|| mailbox(address, false));
+                entry.postmaster_of.push(domain.clone());
+            }
+        }
+        Ok(found)
+    }
+
+    /// Lists the accounts that receive mail for an address.
+    pub async fn recipients_of(
+        &self,
+        address: &Address,
+    ) -> Result<Vec<LocalRecipient>, StoreError> {
+        Ok(match self.archive.directory.resolve(address).await? {
+            RecipientResolution::Local { accounts, .. } => accounts,
+            _ => Vec::new(),
+        })
+    }
+
     /// Reads the new mail in all mailboxes but Sent and Drafts. Returns false if it stopped at
     /// `deadline` with mail left; every call makes progress.
     pub async fn read_new_mail(

@@ -17,7 +17,7 @@ mod unpack;
 pub use archive::{
     ArchiveOutcome, ArchivedReport, RETENTION_DAYS, ReportArchive, UnreadableMail, UnreadableReport,
 };
-pub use mailbox::ReportMailboxReader;
+pub use mailbox::{AddedReportMailbox, REPORT_COLLECTION_TICK, ReportMailboxReader};
 pub use report::{
     ReceivedReport, ReportError, ReportKind, ReportRows, ReportedDisposition, ReportedResult,
     ReportedTlsPolicy,
