@@ -131,7 +131,8 @@ impl RequestHandler {
         let backend = self.directory.backend(&name).await?;
         let has_logins =
             backend.is_some_and(|it| it.backend.imap.is_some() || it.backend.pop3.is_some());
-        let accounts = self.account_records(Some(domain.clone()), None, 1).await?;
+        let accounts =
+            self.directory.read(meta_query::accounts(Some(domain.clone()), None, 1)).await?;
         let aliases = meta_query::aliases(Some(domain.clone()), None, 1);
         Ok(!has_logins && accounts.is_empty() && self.directory.read(aliases).await?.is_empty())
     }

@@ -26,8 +26,10 @@ impl RequestHandler {
     pub(super) async fn defer_until_checked(&self, domains: Vec<Domain>) -> Result<(), AdminError> {
         let mut beginning = Vec::new();
         for domain in domains {
-            let accounts =
-                self.account_records(Some(domain.clone()), None, WORKING_ACCOUNTS_MIN).await?;
+            let accounts = self
+                .directory
+                .read(meta_query::accounts(Some(domain.clone()), None, WORKING_ACCOUNTS_MIN))
+                .await?;
             if accounts.len() < WORKING_ACCOUNTS_MIN as usize
                 && accounts.iter().all(|account| account.home_epoch == 0)
             {
@@ -52,7 +54,7 @@ impl RequestHandler {
         let records =
             self.directory.read(meta_query::domains(None, NEW_SITE_DOMAINS_MAX + 1)).await?;
         if records.len() > NEW_SITE_DOMAINS_MAX as usize
-            || self.account_records(None, None, 2).await?.len() > 1
+            || self.directory.read(meta_query::accounts(None, None, 2)).await?.len() > 1
         {
             return Ok(());
         }

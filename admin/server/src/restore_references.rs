@@ -11,7 +11,8 @@ use mailrook_directory::restored as restored_accounts;
 use mailrook_directory::sweep::visit_accounts;
 use mailrook_sharing::{ShareAudience, SharingOwners};
 use mailrook_store_api::{
-    meta::{AccountRecord, MetaCommand, RecipientResolution},
+    DirectoryCalls,
+    meta::{AccountRecord, MetaCommand, RecipientResolution, meta_query},
     shard::{AclGrantee, MailboxRef},
 };
 use mailrook_types::{AccountId, Address, Rights};
@@ -87,7 +88,7 @@ impl RequestHandler {
                 ids.insert(removed, user);
             }
         }
-        let records = self.account_records(None, after, PAGE).await?;
+        let records = self.directory.read(meta_query::accounts(None, after, PAGE)).await?;
         let results = visit_accounts(&records, ACCOUNT_TIMEOUT, |record| {
             self.sieve.rebind_forwarding(record.id, &ids).err_into::<AdminError>()
         });

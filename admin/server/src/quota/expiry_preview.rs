@@ -7,7 +7,10 @@ use mailrook_directory::sweep::{ShardTask, run_on_shards};
 use mailrook_limits::retention::{Autoexpunge, expiry_clock::ExpiryClock};
 use mailrook_quota_sweep::ExpiryRules;
 use mailrook_shared_state::policies;
-use mailrook_store_api::meta::PolicySubject;
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{PolicySubject, meta_query},
+};
 use mailrook_types::{Address, Domain, Timestamp};
 
 use super::{ages::check_ages, edited};
@@ -30,7 +33,7 @@ impl RequestHandler {
         let (owner, record) = self.autoexpunge_owner(&domain, &account).await?;
         let records = match record {
             Some(record) => vec![*record],
-            None => self.account_records(domain, after, PAGE_ACCOUNTS).await?,
+            None => self.directory.read(meta_query::accounts(domain, after, PAGE_ACCOUNTS)).await?,
         };
         let before = ExpiryRules::new(policies::list(&*self.directory, None).await?);
         let other_days = edited(None, Some(other_days), owner == PolicySubject::Site);

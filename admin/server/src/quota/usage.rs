@@ -11,7 +11,6 @@ use mailrook_directory::{
 use mailrook_limits::quota::QuotaDefaults;
 use mailrook_quota_sweep::{may_have_kept_mail, used_percent};
 use mailrook_store_api::{meta::AccountRecord, shard::QuotaUsage};
-use mailrook_types::{Address, Domain};
 
 use super::defaults::effective_quota;
 use crate::{
@@ -73,16 +72,6 @@ impl RequestHandler {
             rows.push(row);
         }
         Ok(rows)
-    }
-
-    pub(crate) async fn account_records(
-        &self,
-        domain: Option<Domain>,
-        after: Option<Address>,
-        limit: u32,
-    ) -> Result<Vec<AccountRecord>, AdminError> {
-        let range = AddressRange { domain, after, ..AddressRange::default() };
-        range.accounts(&*self.directory, limit).await
     }
 }
 
