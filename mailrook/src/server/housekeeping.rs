@@ -8,8 +8,7 @@ use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, NODE_ADDRESSES_TICK, RequestHandler,
     ServerHost,
 };
-use mailrook_cluster::RaftRole;
-use mailrook_cluster::simulation::run_blocking;
+use mailrook_cluster::{RaftRole, simulation::run_blocking};
 use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_quota_sweep::{QUOTA_SWEEP_TICK, QuotaSweeper};
@@ -23,12 +22,10 @@ use mailrook_store_api::StoreError;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
 use mailrook_types::{ShardId, Timestamp, millis};
-
-use super::load_metrics::purge_backlog;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{RunningServer, scheduled_mail::ScheduledMailboxes};
+use super::{RunningServer, load_metrics::purge_backlog, scheduled_mail::ScheduledMailboxes};
 
 /// Interval between checks for unfinished work. A check costs one read of the directory.
 const EVERY: Duration = Duration::from_secs(60);

@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::StreamExt;
 use mailrook_admin_types::{Finding, Severity, Subsystem};
+use mailrook_recovery_state::Permissions;
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
@@ -225,6 +226,10 @@ impl HeldMailSweep {
 
     async fn expire_quarantine(&self, scan: HoldScan, now: Timestamp) -> Result<(), StoreError> {
         let HoldScan { mut expired, staying, is_partial, .. } = scan;
+        // Another history may have released or kept this mail.
+        if expired.is_empty() || !Permissions::read(&*self.directory).await?.delete {
+            return Ok(());
+        }
         // A report's message may be in the missing shard.
         expired.retain(|(_, job)| {
             !(is_journal_report(job)

@@ -1,6 +1,7 @@
 //! Decisions for single recipients, and the review of held mail.
 
 use mailrook_admin_api::QueuedJobName;
+use mailrook_recovery_state::{AbandonedHistory, Fork};
 use mailrook_sender::{HeldMailSweep, expiring_hold_problems, is_expiry_announced};
 use mailrook_store_api::{
     MailQueue, StoreError,
@@ -146,6 +147,17 @@ async fn old_quarantine_expires_only_after_notice_and_unless_it_is_kept() {
             _ => [2, 8, 0],
         };
         assert_eq!(review(&server, start, day).await, expected, "day {day}");
+    }
+}
+
+#[tokio::test]
+async fn unmerged_history_stops_the_expiry_of_the_quarantine() {
+    let (server, start) = (server_with_users().await, Timestamp::now());
+    hold(&server, HoldReason::Rule, Timestamp(1)).await;
+    let history = AbandonedHistory { end_ms: 1, forks: Default::default() };
+    Fork::Backup(history).record(&server.twin).await.unwrap();
+    for day in 40..=75 {
+        assert_eq!(review(&server, start, day).await[0], 1, "day {day}");
     }
 }
 

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
 use mailrook_directory::subaddress::subaddress_owners;
+use mailrook_recovery_state::Permissions;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     shard::{
@@ -63,6 +64,9 @@ impl HeldMailSweep {
     /// their mail against the limit.
     pub fn run(&self, now: Timestamp) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
+            let may_delete = Permissions::read(&*self.directory).await?.delete;
+            // At time zero no mail is old.
+            let now = if may_delete { now } else { Timestamp(0) };
             let shards = self.queue.shards().await?;
             let passes = shards.iter().map(|shard| self.expire_old(*shard, now));
             let (mut used, mut occupied, mut result) = (0, Vec::new(), Ok(()));
@@ -78,7 +82,7 @@ impl HeldMailSweep {
             }
             let full = match used.saturating_sub(self.bytes_max) {
                 0 => None,
-                excess => self.make_room(&occupied, excess).await?,
+                excess => self.make_room(&occupied, excess, may_delete).await?,
             };
             FullStore::publish(&*self.directory, full).await?;
             result
@@ -109,11 +113,12 @@ impl HeldMailSweep {
     }
 
     /// Expires unauthenticated mail, oldest first, to free `excess` bytes. Returns the failing
-    /// addresses if there is not enough of it.
+    /// addresses if there is not enough of it, or unless it `may_delete`.
     async fn make_room(
         &self,
         shards: &[ShardId],
         mut excess: u64,
+        may_delete: bool,
     ) -> Result<Option<FullStore>, StoreError> {
         let mut held = Vec::new();
         for shard in shards {
@@ -121,7 +126,7 @@ impl HeldMailSweep {
         }
         held.sort_by_key(|job| job.since);
         let (mut expiring, kept): (Vec<_>, Vec<_>) = held.into_iter().partition(|job| {
-            let expires = job.may_expire_early && excess > 0;
+            let expires = may_delete && job.may_expire_early && excess > 0;
             if expires {
                 excess = excess.saturating_sub(job.bytes);
             }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_recovery_state::{AbandonedHistory, Fork};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, OutgoingMessage, PreparedMessage,
     meta::MetaCommand,
@@ -87,6 +88,17 @@ async fn only_undeliverable_holds_expire_and_only_after_30_days() {
     expiry.run(day(31)).await.unwrap();
     assert_eq!(queued(&cluster).await, ["rule", "young"]);
     assert_eq!(expiry.tracer.counts().recorded, [2, 0]);
+}
+
+#[tokio::test]
+async fn unmerged_history_stops_the_expiry_by_age_and_by_size() {
+    let cluster = MemoryCluster::new();
+    hold(&cluster, "old", HoldReason::Undeliverable, SenderTrust::Unauthenticated, day(1)).await;
+    let history = AbandonedHistory { end_ms: 1, forks: Default::default() };
+    Fork::Backup(history).record(&cluster).await.unwrap();
+    expiry(&cluster, 0).run(day(40)).await.unwrap();
+    assert_eq!(queued(&cluster).await, ["old"]);
+    assert!(FullStore::read(&cluster).await.unwrap().is_some());
 }
 
 #[tokio::test]
