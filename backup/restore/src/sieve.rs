@@ -65,6 +65,14 @@ impl MailWriter<'_, '_> {
         self.set_settings(&past.sieve, &live)
     }
 
+    /// Gives a staged account its scripts and contacts. No script is activated, since it may redirect mail.
+    pub fn restore_inactive_data(&mut self) -> Result<(), RestoreError> {
+        let (past, loss) = past_sieve(self.state)?;
+        self.report.losses.extend(loss);
+        self.add_scripts(&past, &[])?;
+        self.restore_contacts()
+    }
+
     fn add_scripts(
         &mut self,
         past: &SieveSnapshot,

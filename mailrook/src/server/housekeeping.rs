@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_admin_api::AdminRequest;
 use mailrook_admin_cluster::UPGRADE_TICK;
 use mailrook_admin_host::AdminError;
 use mailrook_admin_server::{
@@ -9,6 +10,7 @@ use mailrook_admin_server::{
     ServerHost,
 };
 use mailrook_cluster::{RaftRole, simulation::run_blocking};
+use mailrook_control::{Reconciler, UnreconciledAccounts};
 use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_quota_sweep::{QUOTA_SWEEP_TICK, QuotaSweeper};
@@ -18,12 +20,12 @@ use mailrook_sender::{
     is_expiry_announced, measure_quarantine,
 };
 use mailrook_sieve_store::{FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK};
-use mailrook_store_api::StoreError;
+use mailrook_store_api::{StoreError, StoreFuture};
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
 use mailrook_types::{ShardId, Timestamp, millis};
 use tokio::time::sleep;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{RunningServer, load_metrics::purge_backlog, scheduled_mail::ScheduledMailboxes};
 
@@ -46,6 +48,10 @@ const REPLICA_COUNT_TICK: Duration = Duration::from_secs(5);
 /// Interval between checks for expunged mail that an idle shard has yet to purge. Its owner cannot
 /// restore it until then.
 const PURGE_TICK: Duration = Duration::from_secs(1);
+
+/// Interval between checks for a recovery. It is short, because an account's older copy is served
+/// until then.
+const RECONCILE_TICK: Duration = Duration::from_secs(1);
 
 const ACCOUNT_REMOVAL: &str = "account-removal";
 
@@ -91,6 +97,9 @@ pub(super) fn start(
     });
     jobs.spawn_periodic("staged-accounts", on_leader(EVERY), client.clone(), |client| {
         Box::pin(mailrook_recovery_state::prune_staged(client))
+    });
+    jobs.spawn_stateful("reconcile", on_leader(RECONCILE_TICK), site(), |it, left| {
+        Box::pin(async move { Some(reconcile(&it.client, &it.admin, left).await) })
     });
     jobs.spawn_periodic("rule-expiry", on_leader(RULE_EXPIRY_TICK), site(), |it| {
         it.admin.remove_expired_rules()
@@ -176,6 +185,27 @@ async fn bind_subscriptions(
 /// Hides a failure that `status` already reports as an unavailable shard.
 fn unless_unavailable(result: Result<(), AdminError>) -> Option<Result<(), AdminError>> {
     (!matches!(result, Err(AdminError::Unavailable(_)))).then_some(result)
+}
+
+/// Reconciles the groups after a recovery.
+async fn reconcile<'a>(
+    client: &'a StoreClient,
+    admin: &'a RequestHandler,
+    left: &mut UnreconciledAccounts,
+) -> Result<(), StoreError> {
+    let remove = move |address| -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            match admin.handle(AdminRequest::AccountRemove { address, alias_to: Vec::new() }).await
+            {
+                Err(AdminError::Unavailable(cause)) => return Err(StoreError::Unavailable(cause)),
+                Err(error) => warn!(%error, "cannot remove an account that its shard has erased"),
+                Ok(_) => {}
+            }
+            Ok(())
+        })
+    };
+    let (directory, shards) = (Arc::new(client.clone()), Arc::new(client.clone()));
+    Reconciler { directory, shards, mailstore: client, remove: &remove }.run(left).await
 }
 
 async fn check_quarantine(running: &RunningServer) -> std::io::Result<()> {

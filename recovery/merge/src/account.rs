@@ -297,6 +297,9 @@ impl<'a> AccountMerge<'a> {
             MailWriter { restore, record, state, shares, target, placement, report: result };
         writer.write(&folders, rules)?;
         writer.restore_kept(kept, &live)?;
+        if placement.is_staged {
+            writer.restore_inactive_data()?;
+        }
         // The others only say what has been merged.
         result.notes = notes;
         report.add(result);
