@@ -17,19 +17,27 @@ impl RecoveryAgent {
     /// Stores the latest directory of the nodes that were not reverted. They still have it, because none
     /// restarts before all have the decision.
     pub(crate) async fn borrow_directory(&self, record: &PlanRecord) -> Result<(), RecoveryError> {
+        if !self.access()?.has_lost_history() {
+            return Ok(());
+        }
         let (plan, mut all) = (&record.plan, Vec::new());
         for node in plan.survivors.difference(&plan.old_copies) {
             let request = |offset| Request::ReadDirectory { by: record.node, offset };
-            match self.fetch_record(*node, request).await {
-                Err(RecoveryError::Unsupported) => {}
-                fetched => all.extend(fetched?),
-            }
+            // A lender that has failed must not block a decided plan. The merge reports what lacks an owner.
+            all.extend(self.fetch_record(*node, request).await.unwrap_or_default());
         }
         let Some(latest) = all.into_iter().max_by_key(|of| of.position.time_ms) else {
             return Ok(());
         };
         let path = self.files().borrowed_directory_path();
         blocking(move || write(&path, &latest.encode())).await
+    }
+}
+
+impl NodeAccess {
+    /// False for a node that has joined the reverted ones since, and so knows of no old copy.
+    fn has_lost_history(&self) -> bool {
+        self.peers.as_ref().is_some_and(|(members, _)| !members.old_copies().is_empty())
     }
 }
 
@@ -41,7 +49,9 @@ impl RecoveryFiles {
         (by, offset): (NodeId, u64),
     ) -> Result<Vec<u8>, RecoveryError> {
         let path = self.recovery.join(format!("work/directory-{by}"));
-        if offset == 0 {
+        if !access.has_lost_history() {
+            return Ok(Vec::new());
+        } else if offset == 0 {
             let replica = access.surviving()?.into_iter().find(|of| of.shard() == ShardId::META);
             let record = replica.and_then(|replica| {
                 let report = replica.report(false).ok().filter(|report| report.is_intact())?;

@@ -81,7 +81,11 @@ impl Sources<'_> {
                 let LogAnchor { index, term, time_ms } = *last.get(shard)?;
                 let applied = self.survey.best_replica(*shard).map(|(_, of)| of.applied.time_ms);
                 let position = ImportPosition { index, term, time_ms: time_ms.or(applied)? };
-                (group.source != GroupSource::FORMER_TABLES).then_some((*shard, position))
+                // Without the backup's data, a restored group is empty.
+                let is_backed_up = self.backup.own_groups().contains(shard);
+                let is_empty = group.source == GroupSource::Restored && !is_backed_up;
+                (group.source != GroupSource::FORMER_TABLES && !is_empty)
+                    .then_some((*shard, position))
             }));
         let json = serde_json::to_vec(&positions).unwrap_or_default();
         for node in self.plan.lost.keys() {

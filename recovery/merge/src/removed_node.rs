@@ -1,7 +1,8 @@
 //! The history in the data directory of a node that the site has removed.
 //!
 //! No state at the fork is recorded, but a position up to which the site has a group's log may be known.
-//! Whatever is older than that was the site's own, and does not return. Revocations are only listed,
+//! Older mail and accounts were the site's own, and do not return, except on hold in the queue.
+//! Revocations are only listed,
 //! because a later grant can look the same.
 
 use std::collections::BTreeMap;

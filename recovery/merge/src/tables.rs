@@ -1,6 +1,9 @@
 //! The history in the tables that a node has given up, which its own server merges.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, HashSet},
+    path::Path,
+};
 
 use mailrook_admin_api::{AdminClient, AdminRequest};
 use mailrook_admin_host::RestoreMonitor;
@@ -8,9 +11,12 @@ use mailrook_backup::{BackupCatalog, timeline_of};
 use mailrook_cluster::ImportPosition;
 use mailrook_config::Config;
 use mailrook_kv::{KeySpace, KvError, ScanDirection};
-use mailrook_mailbox::{account_digest, cold::find_cold_part};
+use mailrook_mailbox::{
+    account_digest, cold::find_cold_part, serves_account, stored_messages::accounts,
+};
 use mailrook_recovery::{ForkCause, HistoryMerger, MergeOutcome, ReturnedState, ReturnedTables};
 use mailrook_restore::{
+    account_state::DirectoryState,
     admin_connection::AdminConnection,
     error::{RestoreError, damaged, failed},
     source::{EntryVisitor, GroupSource, RecordVisitor},
@@ -107,7 +113,9 @@ impl HistoryMerger for TableMerger {
             Merge { server, observer: &RestoreMonitor::new("", None), is_pending: &|| Ok(true) };
         let report = &mut *self.report.lock();
         report.progress = Some(progress.to_owned());
-        match merge.run(&history, report) {
+        let merged = merge.run(&history, report);
+        let is_revert = cause == ForkCause::Revert;
+        match merged.and_then(|()| if is_revert { end.report_unowned(report) } else { Ok(()) }) {
             // Without the directory, no mail can be matched to an account.
             Err(RestoreError::Damaged(why)) => {
                 report.problems.insert(format!(
@@ -127,6 +135,26 @@ impl HistoryMerger for TableMerger {
 }
 
 impl Tables<'_> {
+    /// Reports the accounts that a shard serves, but the directory places elsewhere or lacks. That may be
+    /// older than the shard, whose tables must then stay.
+    fn report_unowned(&self, report: &mut MergeReport) -> Result<(), RestoreError> {
+        let records = DirectoryState::salvage(self, |directory| directory.accounts())?;
+        let owned: HashSet<_> = records.iter().map(|record| (record.shard, record.id)).collect();
+        for (shard, state) in self.0.iter().filter(|(shard, _)| **shard != ShardId::META) {
+            for id in accounts(state.view).map_err(damaged)? {
+                if !owned.contains(&(*shard, id))
+                    && serves_account(state.view, id).map_err(damaged)?
+                {
+                    report
+                        .problems
+                        .insert(format!("mail of the unknown account {id} on shard {shard}"));
+                    report.incomplete.insert(*shard);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Digest of all of an account's records.
     pub(crate) fn digest(&self, account: &AccountRecord) -> Option<[u8; 32]> {
         account_digest(self.0.get(&account.shard)?.view, account.id).ok()

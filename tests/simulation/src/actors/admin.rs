@@ -125,9 +125,10 @@ fn toggle(
     fact: fn(&mut Account) -> &mut Fact<bool>,
     [on, off]: [String; 2],
 ) -> io::Result<String> {
-    let turns_on = {
+    let (turns_on, is_on_everywhere) = {
         let ledger = &mut *turn.world.ledger();
-        fact(&mut ledger.accounts[turn.account]).certain(&ledger.history) == Some(false)
+        let (fact, history) = (fact(&mut ledger.accounts[turn.account]), &ledger.history);
+        (fact.certain(history) == Some(false), fact.certain_now(history) == Some(true))
     };
     let command = if turns_on { on } else { off };
     turn.change(
@@ -137,7 +138,7 @@ fn toggle(
     )?;
     let ledger = &mut *turn.world.ledger();
     // This side of a split may never have had what the other has turned on.
-    if !turns_on && ledger.is_split() {
+    if !turns_on && !is_on_everywhere && ledger.is_split() {
         fact(&mut ledger.accounts[turn.account]).request(true);
     }
     Ok(command)

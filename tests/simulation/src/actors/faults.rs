@@ -282,8 +282,9 @@ fn revert(turn: &mut Turn) -> io::Result<String> {
         // Only a standalone server is sure to read its backup before it serves.
         let mut ledger = world.ledger();
         let has_failed = ledger.circumstances.contains(&Circumstance::FailingBucket);
-        let notices = world.plan.has_backup && world.plan.nodes == 1 && !has_failed;
-        let since = if notices { ledger.history.last_audit() } else { Duration::ZERO };
+        ledger.serves_unchecked |= world.plan.has_backup && (world.plan.nodes > 1 || has_failed);
+        let since =
+            if world.plan.has_backup { ledger.history.last_audit() } else { Duration::ZERO };
         ledger.forget_names(since);
     }
     Ok(names(&nodes))

@@ -50,6 +50,7 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
         hibernate(world, BACKUP_LAG);
         heal(turn)?;
     }
+    world.ledger().serves_unchecked = false;
     let nodes = site.running();
     if world.ledger().history.has_forked() {
         // The emergency guide leaves the mail that a recovery has held to the operator.
@@ -246,14 +247,12 @@ fn check_doubtful_accounts(turn: &mut Turn, node: Node, receipt: &Receipt) {
     for id in 0..count {
         let exists = {
             let ledger = &mut *world.ledger();
-            let own = ledger.messages_of(id);
+            let mut own = ledger.messages_of(id);
+            own.retain(|id| ledger.history.is_after_fork(ledger.messages[id.0].created));
             let Account { address, exists, .. } = &mut ledger.accounts[id];
             let known = exists.certain(&ledger.history);
-            // A merge repeats a removal by disabling the account, and adds none of its earlier mail.
-            if known.is_none()
-                && ledger.history.has_forked()
-                && exists.requested().last() == Some(false)
-            {
+            // A merge repeats a removal by disabling the account, and adds none of its new mail.
+            if known.is_none() && exists.requested().last() == Some(false) {
                 own.iter().for_each(|id| ledger.messages[id.0].place.request(Place::Nowhere));
             }
             if known != Some(true) {

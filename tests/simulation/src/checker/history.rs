@@ -192,6 +192,11 @@ impl History {
         self.losses.iter().any(|loss| loss.node == node && Some(&loss.at) > self.audits.last())
     }
 
+    /// True if the site may have gone on without what happened at `time`.
+    pub fn is_after_fork(&self, time: Duration) -> bool {
+        self.fork.is_some_and(|fork| time > fork)
+    }
+
     /// True from a possible fork until the next audit has ended.
     pub fn has_forked(&self) -> bool {
         self.fork.is_some()

@@ -134,6 +134,8 @@ pub struct Ledger {
     pub reverted: BTreeSet<usize>,
     /// Standby that has taken over since the last audit, without having heard from its primary.
     pub stale_standby: Option<usize>,
+    /// True if a reverted quorum may serve before it has read its backup, until the site has healed.
+    pub serves_unchecked: bool,
     /// Nodes that have declared others lost since the last audit.
     chosen: BTreeSet<usize>,
     /// True once [`Exception::UidsUnordered`] applies, until the next audit.
@@ -167,6 +169,7 @@ impl Ledger {
 
             reverted: BTreeSet::new(),
             stale_standby: None,
+            serves_unchecked: false,
             chosen: BTreeSet::new(),
             may_hide_mail: false,
             circumstances: [shape]

@@ -117,6 +117,9 @@ impl Ledger {
     pub fn check_name(&mut self, account: AccountId, name: String, id: MessageId) {
         let address = self.accounts[account].address.clone();
         self.check_owner(account, &name, id);
+        if self.serves_unchecked {
+            return;
+        }
         let known = self.names.entry((account, name.clone())).or_insert((id, now()));
         let other = std::mem::replace(&mut known.0, id);
         if other != id {
@@ -151,6 +154,9 @@ impl Ledger {
     /// Like [`Ledger::check_name`], for a UID. `folder` includes the UIDVALIDITY.
     pub fn check_uid(&mut self, account: AccountId, folder: &str, uid: u32, id: MessageId) {
         self.check_name(account, format!("UID {uid} in {folder}"), id);
+        if self.serves_unchecked {
+            return;
+        }
         let highest = self.highest_uids.entry((account, folder.to_owned())).or_default();
         let created = self.messages[id.0].created;
         let hiding =
@@ -168,7 +174,9 @@ impl Ledger {
 
     /// Permits the UIDs, UIDLs and JMAP IDs that were first seen after `since` to be given out again.
     pub fn forget_names(&mut self, since: Duration) {
-        self.names.retain(|_, (_, seen)| *seen <= since);
+        // Only a UID can be taken back, by a new UIDVALIDITY.
+        let lasts = |name: &str| !self.serves_unchecked || name.starts_with("UID ");
+        self.names.retain(|(_, name), (_, seen)| *seen <= since && lasts(name));
         self.highest_uids.values_mut().for_each(|all| all.retain(|(_, seen)| *seen <= since));
         self.exceptions.insert(Exception::NamesForgotten);
     }
