@@ -3,9 +3,12 @@
 //! A recovery can leave either shard behind the directory, so the commit does not prove that the
 //! target has the account. The source's data is dropped only if a shard shows newer data.
 
-use mailrook_mailbox::{AccountMoveProgress, account_move_step};
+use mailrook_mailbox::{AccountMoveProgress, AccountMoveStep, account_move_step};
 
-use super::{ActiveMove, MoveInterruption, ignore_refusal, ignore_superseded};
+use super::{
+    ActiveMove, MoveInterruption, ignore_refusal, ignore_superseded,
+    rolled_back_source::ROLLED_BACK_TAKEOVER,
+};
 use crate::account_copy::newest_copy;
 
 impl ActiveMove<'_> {
@@ -80,6 +83,17 @@ impl ActiveMove<'_> {
             // A restore looks for this record before it replays the end of the move.
             return ignore_refusal(self.run_step_to_end(from, account_move_step::discard()).await);
         };
+        if source.token.takeover == ROLLED_BACK_TAKEOVER && source.stage.is_full_copy() {
+            // Another recovery may have undone the fence.
+            self.copy_on(from).run(source.token, AccountMoveStep::Fence).await?;
+            tracing::error!(
+                account = self.account().0,
+                "shard {from} served an older copy of the account after a recovery, which is kept \
+                 because it may have changes that the account lacks: see \
+                 docs/reference/manual-recovery.md"
+            );
+            return Ok(());
+        }
         if source.stage.is_served() {
             // A client with an outdated placement may have stored it.
             let has_new_mail =

@@ -2,20 +2,27 @@
 //!
 //! The source serves the account again, so each copy can have mail that the other lacks. The move that
 //! was interrupted keeps both, and the next one chooses. It gives up the source only if that has taken
-//! no mail since the rollback, and otherwise keeps the target's copy offline.
+//! no mail since the rollback. The other copy is kept offline.
 
 use std::collections::BTreeSet;
 
 use mailrook_mailbox::{
-    AccountMoveProgress, AccountMoveStage, AccountMoveStep, MailboxInfo, ShardCommand,
-    account_move_step, limits::SKIPPED_UIDS, shard_query,
+    AccountMoveProgress, AccountMoveStage, AccountMoveStep, MailboxInfo, MoveFencingToken,
+    ShardCommand, account_move_step, limits::SKIPPED_UIDS, retention_call, shard_query,
 };
 use mailrook_recovery_state::UNRECONCILED;
 use mailrook_store_client::ShardCalls;
-use mailrook_types::{ShardId, Timestamp, UidSet};
+use mailrook_types::{ShardId, Timestamp, Uid, UidSet};
 
 use super::{ActiveMove, MoveInterruption};
 use crate::account_copy::supersedes;
+
+/// Takeover count that no mover reaches. It marks a source that was served after a rollback, and may
+/// thus have changes that no other copy has.
+pub(super) const ROLLED_BACK_TAKEOVER: u32 = u32::MAX;
+
+/// Number of kept messages that one query asks for.
+const KEPT_PAGE: u32 = 1_000;
 
 impl ActiveMove<'_> {
     /// Chooses between the source and an earlier move's newer copy on the target. Returns true if it
@@ -49,7 +56,7 @@ impl ActiveMove<'_> {
     }
 
     /// Repeats the fence that the source has lost, and returns false if it has mail of its own. The
-    /// steps carry the lost move's token, so the next mover still finds the target's copy newer.
+    /// steps carry the lost move's ID, so the next mover still finds the target's copy newer.
     async fn fence_unchanged_source(
         &self,
         source: AccountMoveProgress,
@@ -57,7 +64,7 @@ impl ActiveMove<'_> {
     ) -> Result<bool, MoveInterruption> {
         let (from, to, account) = (self.account_move.from, self.account_move.to, self.account());
         let (copy, shards) = (self.copy_on(from), &self.mover.shards);
-        let token = source.token.max(target.token);
+        let token = MoveFencingToken { takeover: ROLLED_BACK_TAKEOVER, ..target.token };
         let round = match source.stage {
             AccountMoveStage::Copying(round) if source.token.move_id == token.move_id => round + 1,
             _ => 1,
@@ -87,7 +94,7 @@ impl ActiveMove<'_> {
         Ok(more.is_none() && changes.iter().all(|pair| pair.message.is_none()))
     }
 
-    /// Time at which a served copy has stored its newest message.
+    /// Time at which a served copy has last stored a message, in a mailbox or as kept mail.
     pub(super) async fn last_saved(
         &self,
         shard: ShardId,
@@ -98,6 +105,14 @@ impl ActiveMove<'_> {
             let uids = UidSet::from_iter(uids.and_then(|uids| uids.last()));
             let last = shards.read_shard(shard, shard_query::index(account, status.id, uids, 1));
             saved = saved.max(last.await?.iter().flatten().map(|of| of.saved).max());
+        }
+        let mut next = Some(Uid::MIN);
+        while let Some(first) = next {
+            let uids = UidSet::from_range(first..=Uid::MAX);
+            let page = shards.read_shard(shard, retention_call::messages(account, uids, KEPT_PAGE));
+            let Some(last) = page.await?.unwrap_or_default().pop() else { break };
+            saved = saved.max(Some(last.deleted));
+            next = last.uid.get().checked_add(1).and_then(Uid::new);
         }
         Ok(saved)
     }

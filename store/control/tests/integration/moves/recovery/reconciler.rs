@@ -149,6 +149,15 @@ async fn adopted_copy_reuses_no_number_of_the_older_one() {
 }
 
 #[tokio::test]
+async fn source_is_kept_offline_after_an_adoption() {
+    let (site, account, [from, to]) = with_lost_move().await;
+    reconcile(&site, "unchanged source").await;
+    assert_eq!(site.shard_of(account).await, to);
+    assert_eq!(site.inbox_on(from, account), None);
+    assert_eq!(site.messages_on(from, account), Some(0));
+}
+
+#[tokio::test]
 async fn diverged_copies_are_both_kept() {
     let (site, account, [from, to]) = with_lost_move().await;
     site.append(account).await;
