@@ -148,7 +148,11 @@ impl Reconciler<'_> {
             (Some(Repair::Fence(shard)), Some(own)) if state.is_none_or(|of| of.is_over()) => {
                 let found = others.iter().filter(|of| of.0 == shard).map(|of| of.1.token);
                 let token = found.fold(own.token, Ord::max);
-                tracing::warn!(account = account.0, %shard, "taking an older copy offline");
+                tracing::error!(
+                    account = account.0,
+                    "taking an older copy of the account on shard {shard} offline, which may have \
+                     mail that the account lacks: see docs/reference/manual-recovery.md"
+                );
                 self.copy(account, shard).fence(token).await?;
             }
             // The removal also erases the other copies.

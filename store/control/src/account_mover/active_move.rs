@@ -162,6 +162,11 @@ impl<'m> ActiveMove<'m> {
         if self.is_source_rolled_back().await? {
             return Err(MoveInterruption::Abandon(self.rollback_cause()));
         }
+        if self.is_source_superseded().await? {
+            return Err(MoveInterruption::Abandon(
+                "after a recovery, another shard has a newer copy of the account".to_owned(),
+            ));
+        }
         let first = match self.account_state(self.account_move.from).await? {
             Some(AccountMoveProgress { token: by, stage })
                 if by.move_id == self.fencing_token.move_id =>
@@ -341,7 +346,8 @@ impl<'m> ActiveMove<'m> {
     async fn carry_out_decision(&mut self) -> Result<(), MoveInterruption> {
         let abandoned = matches!(self.account_move.state, AccountMoveState::Abandoned(_));
         let keeps_both = abandoned && self.is_source_rolled_back().await?;
-        if abandoned && self.account_move.doubtful && !keeps_both {
+        let is_superseded = abandoned && !keeps_both && self.is_source_superseded().await?;
+        if abandoned && self.account_move.doubtful && !keeps_both && !is_superseded {
             self.resolve_doubt().await?;
         }
         match &self.account_move.state {
@@ -362,7 +368,9 @@ impl<'m> ActiveMove<'m> {
                     cause,
                     "abandoned a move; the account stays on its source shard"
                 );
-                self.restore_to_source().await?;
+                if !is_superseded {
+                    self.restore_to_source().await?;
+                }
             }
             _ => return Ok(()),
         }

@@ -122,6 +122,22 @@ impl ActiveMove<'_> {
         Ok(list.await?.unwrap_or_default().mailboxes)
     }
 
+    /// True if a reconciliation has yet to replace the source with a newer copy. Any step of this
+    /// move would make the source look newer than that copy.
+    pub(super) async fn is_source_superseded(&self) -> Result<bool, MoveInterruption> {
+        if UNRECONCILED.get(&*self.mover.directory).await?.is_none() {
+            return Ok(false);
+        }
+        let own = self.fencing_token.move_id;
+        let source = self.account_state(self.account_move.from).await?;
+        let Some(source) = source.filter(|of| of.stage.is_served() && of.token.move_id < own)
+        else {
+            return Ok(false);
+        };
+        let all = self.progress_by_shard().await?;
+        Ok(all.iter().any(|(_, of)| of.token.move_id < own && supersedes(*of, source)))
+    }
+
     /// True if the target has completed a move for which the source has no fence.
     pub(super) async fn is_source_rolled_back(&self) -> Result<bool, MoveInterruption> {
         let Some(source) = self.account_state(self.account_move.from).await? else {

@@ -158,6 +158,19 @@ async fn source_is_kept_offline_after_an_adoption() {
 }
 
 #[tokio::test]
+async fn cancelled_move_does_not_hide_the_newer_copy() {
+    let (site, account, [_, to]) = with_lost_move().await;
+    site.request_move(account).await;
+    let mover = account_mover(&site);
+    let id = due(&mover).await[0].id;
+    site.write(meta_command::abandon_move(id, "cancelled".to_owned())).await.unwrap().unwrap();
+    finish_moves(&mover, "cancelled move").await;
+    reconcile(&site, "cancelled move").await;
+    assert_eq!(site.shard_of(account).await, to);
+    assert_eq!(site.served_inbox(account).await.unwrap().messages, 2);
+}
+
+#[tokio::test]
 async fn diverged_copies_are_both_kept() {
     let (site, account, [from, to]) = with_lost_move().await;
     site.append(account).await;
