@@ -3,11 +3,12 @@
 use mailrook_mailbox::{
     AccountMoveCommand, AccountMoveProgress, AccountMoveReply,
     AccountMoveStage::{Complete, Copying, Fenced, Served},
-    AccountMoveStep, MoveFencingToken, shard_command, shard_query,
+    AccountMoveStep, MailboxRef, MoveFencingToken, shard_command, shard_query,
 };
+use mailrook_meta::AccountRecord;
 use mailrook_store_api::StoreError;
 use mailrook_store_client::{ShardCalls, ShardClient};
-use mailrook_types::{AccountId, ShardId};
+use mailrook_types::{AccountId, MailboxName, ShardId};
 
 /// State of an account on the shard where it was created, before its first move. Move IDs start at 1.
 const NEVER_MOVED: AccountMoveProgress =
@@ -33,6 +34,21 @@ impl AccountCopy<'_> {
         Ok(usage.map(|_| NEVER_MOVED))
     }
 
+    /// True if this served copy may belong to an earlier account with the ID of `record`, which a
+    /// reverted directory assigns again. INBOX's UIDVALIDITY is its creation time in seconds, unless it
+    /// was imported, so a value that the account's own shard has too is not suspect.
+    pub(crate) async fn predates(self, record: &AccountRecord) -> Result<bool, StoreError> {
+        let Some(found) = self.inbox_uid_validity().await? else { return Ok(false) };
+        let own = AccountCopy { shard: record.shard, ..self };
+        Ok(i64::from(found) < record.created.0 / 1_000
+            && own.inbox_uid_validity().await? != Some(found))
+    }
+
+    async fn inbox_uid_validity(self) -> Result<Option<u32>, StoreError> {
+        let status = shard_query::status(self.account, MailboxRef::Name(MailboxName::inbox()));
+        Ok(self.shards.read_shard(self.shard, status).await?.map(|of| of.uid_validity.get()))
+    }
+
     /// Runs a step of any move to its end. Returns false if the shard refuses it.
     pub(crate) async fn run(
         self,
@@ -55,6 +71,14 @@ impl AccountCopy<'_> {
         self.run(token, AccountMoveStep::StartCopyRound { round: 1, noted_from: 1 }).await?;
         self.run(token, AccountMoveStep::Fence).await
     }
+}
+
+/// Describes a copy that [predates](AccountCopy::predates) its account.
+pub(crate) fn predating_copy_cause(shard: ShardId) -> String {
+    format!(
+        "the copy on shard {shard} is older than the account, and is left alone because it may be \
+         another user's: see docs/reference/known-issues.md"
+    )
 }
 
 /// Returns the newest full copy of the account. Recovered shards can hold older ones at any stage.

@@ -15,7 +15,7 @@ use mailrook_types::{AccountId, Address, ShardId, Timestamp};
 
 use crate::{
     SlotMover,
-    account_copy::{AccountCopy, newest_copy, supersedes},
+    account_copy::{AccountCopy, newest_copy, predating_copy_cause, supersedes},
 };
 
 /// Number of accounts that are checked concurrently.
@@ -120,6 +120,14 @@ impl Reconciler<'_> {
             match self.copy(account, shard).state().await? {
                 state if shard == record.shard => own = state,
                 state => others.extend(state.map(|state| (shard, state))),
+            }
+        }
+        if own.is_some_and(|own| own.stage.is_served()) {
+            for (shard, state) in others.clone() {
+                if state.stage.is_served() && self.copy(account, shard).predates(&record).await? {
+                    tracing::error!(user = %record.address, "{}", predating_copy_cause(shard));
+                    others.retain(|of| of.0 != shard);
+                }
             }
         }
         let repair = next_repair((record.shard, own), &others);

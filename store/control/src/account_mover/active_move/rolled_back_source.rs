@@ -15,7 +15,7 @@ use mailrook_store_client::ShardCalls;
 use mailrook_types::{ShardId, Timestamp, Uid, UidSet};
 
 use super::{ActiveMove, MoveInterruption};
-use crate::account_copy::supersedes;
+use crate::account_copy::{predating_copy_cause, supersedes};
 
 /// Takeover count that no mover reaches. It marks a source that was served after a rollback, and may
 /// thus have changes that no other copy has.
@@ -43,6 +43,11 @@ impl ActiveMove<'_> {
         };
         if !self.copy_on(to).run(target.token, open).await? {
             return Err(MoveInterruption::TakenOver);
+        }
+        if let Some(record) = self.mover.directory.account_by_id(self.account()).await?
+            && self.copy_on(to).predates(&record).await?
+        {
+            return Err(MoveInterruption::Abandon(predating_copy_cause(to)));
         }
         if self.fence_unchanged_source(source, target).await? {
             self.run_step_to_end(to, account_move_step::return_to_service()).await?;
