@@ -88,7 +88,7 @@ impl Reconciler<'_> {
             shards: Arc::clone(&self.shards),
             slots_per_move: 1,
         };
-        failure = failure.or(mover.move_stranded_slots(shards).await.err());
+        failure = failure.or(mover.move_stranded_slots(shards, has_all).await.err());
         if unsettled.is_empty() && failure.is_none() {
             let clear = |time: Option<Timestamp>| Ok(time.filter(|time| *time != recovered));
             return UNRECONCILED.update(directory, clear).await.map(drop);

@@ -170,8 +170,12 @@ impl SlotMover {
     }
 
     /// Moves each slot that a recovery has left offline on its shard to the one of `shards` that has its
-    /// entries, or else to any.
-    pub(crate) async fn move_stranded_slots(&self, shards: &[ShardId]) -> Result<(), StoreError> {
+    /// entries. Only if these are all shards does it go to any other, because a missing one may have them.
+    pub(crate) async fn move_stranded_slots(
+        &self,
+        shards: &[ShardId],
+        has_all: bool,
+    ) -> Result<(), StoreError> {
         let none = BTreeSet::new();
         for _ in 0..=TABLE_SLOTS {
             let Some(map) = slot_map(&*self.directory).await? else { return Ok(()) };
@@ -180,15 +184,21 @@ impl SlotMover {
                 let own = map.slots().filter(|of| of.1 == *shard).map(|of| of.0).collect();
                 stranded.extend(self.offline_slots(*shard, own).await?);
             }
-            let Some(slot) = stranded.pop() else { return Ok(()) };
-            let shard = map.shard_of(slot);
-            let mut to = None;
-            for other in shards.iter().copied().filter(|other| *other != shard) {
-                if to.is_none() || self.has_entries(other, slot).await? {
-                    to = Some(other);
+            if stranded.is_empty() {
+                return Ok(());
+            }
+            let mut next = None;
+            while next.is_none()
+                && let Some(slot) = stranded.pop()
+            {
+                let shard = map.shard_of(slot);
+                for other in shards.iter().copied().filter(|other| *other != shard) {
+                    if has_all && next.is_none() || self.has_entries(other, slot).await? {
+                        next = Some((slot, shard, other));
+                    }
                 }
             }
-            let Some(to) = to else { break };
+            let Some((slot, shard, to)) = next else { break };
             // It is refused if a recorded move has taken the slot offline, which then goes first.
             let begin = meta_command::begin_slot_move(map.epoch(), vec![slot], shard, to);
             drop(self.directory.write(begin).await?);
