@@ -3,7 +3,7 @@
 //! A shard that was rolled back to before a move shows no sign of it, so each account is looked up on
 //! all shards. Every repair is idempotent, and [`UNRECONCILED`] stays set until none is left.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::join_all, stream};
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, AccountMoveStep, shard_query};
@@ -12,6 +12,7 @@ use mailrook_recovery_state::{Permissions, UNRECONCILED};
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, Mailstore, StoreError, StoreFuture};
 use mailrook_store_client::{ShardCalls, ShardClient, request_repair_move};
 use mailrook_types::{AccountId, Address, ShardId, Timestamp};
+use tokio::time::Instant;
 
 use crate::{
     SlotMover,
@@ -20,6 +21,9 @@ use crate::{
 
 /// Number of accounts that are checked concurrently.
 const CONCURRENCY: usize = 32;
+
+/// Interval between passes while the same shards are unavailable, which leaves all accounts unsettled.
+const PARTIAL_PASS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Brings the directory and the shards into agreement after a recovery.
 pub struct Reconciler<'a> {
@@ -33,8 +37,19 @@ pub struct Reconciler<'a> {
     pub remove: &'a (dyn Fn(Address) -> StoreFuture<'a, ()> + Sync),
 }
 
-/// Time of a recovery, and the accounts that the last pass has left to the next.
-pub type UnreconciledAccounts = Option<(Timestamp, Vec<AccountId>)>;
+/// Accounts that the last pass has left to the next.
+#[derive(Debug, Default)]
+pub struct UnreconciledAccounts(Option<Pass>);
+
+/// Outcome of a pass that has left work.
+#[derive(Debug)]
+struct Pass {
+    recovered: Timestamp,
+    unsettled: Vec<AccountId>,
+    /// Shards that answered.
+    shards: Vec<ShardId>,
+    ended: Instant,
+}
 
 /// Next step for an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,9 +80,16 @@ impl Reconciler<'_> {
         let mut failure = probes.into_iter().find_map(Result::err);
         let has_all = failure.is_none();
 
-        let accounts = match left.take() {
-            Some((time, accounts)) if time == recovered => accounts,
-            _ => {
+        left.0.take_if(|last| last.recovered != recovered);
+        let is_repeat =
+            |last: &Pass| last.shards == *shards && last.ended.elapsed() < PARTIAL_PASS_INTERVAL;
+        if !has_all && left.0.as_ref().is_some_and(is_repeat) {
+            return failure.map_or(Ok(()), Err);
+        }
+
+        let accounts = match left.0.take() {
+            Some(last) => last.unsettled,
+            None => {
                 let (mut accounts, mut list) =
                     (Vec::new(), directory.list(meta_list::accounts(None)));
                 while let Some(record) = list.next_record().await? {
@@ -93,7 +115,7 @@ impl Reconciler<'_> {
             let clear = |time: Option<Timestamp>| Ok(time.filter(|time| *time != recovered));
             return UNRECONCILED.update(directory, clear).await.map(drop);
         }
-        *left = Some((recovered, unsettled));
+        left.0 = Some(Pass { recovered, unsettled, shards: shards.clone(), ended: Instant::now() });
         failure.map_or(Ok(()), Err)
     }
 

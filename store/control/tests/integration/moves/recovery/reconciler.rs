@@ -1,6 +1,6 @@
 //! The reconciliation that follows a recovery.
 
-use mailrook_control::Reconciler;
+use mailrook_control::{Reconciler, UnreconciledAccounts};
 use mailrook_mailbox::{
     AccountMoveCommand, AccountMoveProgress, AccountMoveStep, AppendBatch, BodySource, NewMessage,
     SharedTableCommand, SharedTableOp, shard_query,
@@ -75,7 +75,7 @@ async fn reconcile(site: &Arc<Site>, case: &str) {
         mailstore: &MemoryCluster::new(),
         remove: &remove,
     };
-    let mut left = None;
+    let mut left = UnreconciledAccounts::default();
     for _ in 0..RUNS_MAX {
         let passed = reconciler.run(&mut left).await;
         assert!(passed.is_ok(), "{case}: {passed:?}");
@@ -241,7 +241,7 @@ async fn removal_that_only_the_shard_has_is_repeated() {
             client.shard_command(record.shard, ShardCommand::Account(delete)).await.unwrap();
         }
         UNRECONCILED.put(&client, Some(&Timestamp::now())).await.unwrap();
-        reconciler.run(&mut None).await.unwrap();
+        reconciler.run(&mut UnreconciledAccounts::default()).await.unwrap();
         assert_eq!(UNRECONCILED.get(&client).await.unwrap(), None);
         assert_eq!(client.account_by_id(record.id).await.unwrap().is_none(), is_erased);
     }
