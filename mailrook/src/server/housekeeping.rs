@@ -23,9 +23,9 @@ use mailrook_sieve_store::{FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK};
 use mailrook_store_api::{StoreError, StoreFuture};
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
-use mailrook_types::{ShardId, Timestamp, millis};
+use mailrook_types::{Address, ShardId, Timestamp, millis};
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::{error, info};
 
 use super::{RunningServer, load_metrics::purge_backlog, scheduled_mail::ScheduledMailboxes};
 
@@ -193,12 +193,18 @@ async fn reconcile<'a>(
     admin: &'a RequestHandler,
     left: &mut UnreconciledAccounts,
 ) -> Result<(), StoreError> {
-    let remove = move |address| -> StoreFuture<'a, ()> {
+    let remove = move |address: Address| -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            match admin.handle(AdminRequest::AccountRemove { address, alias_to: Vec::new() }).await
-            {
+            let request =
+                AdminRequest::AccountRemove { address: address.clone(), alias_to: Vec::new() };
+            match admin.handle(request).await {
                 Err(AdminError::Unavailable(cause)) => return Err(StoreError::Unavailable(cause)),
-                Err(error) => warn!(%error, "cannot remove an account that its shard has erased"),
+                Err(AdminError::Internal(cause)) => return Err(StoreError::Internal(cause)),
+                // The cause is left out, because only the site role may learn of a legal hold.
+                Err(_) => error!(
+                    "a recovery has left the account {address} without its mail, and its removal \
+                     was refused: restore it, or run `mailrook account remove {address}` to see why"
+                ),
                 Ok(_) => {}
             }
             Ok(())
