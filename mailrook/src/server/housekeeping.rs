@@ -188,12 +188,12 @@ fn unless_unavailable(result: Result<(), AdminError>) -> Option<Result<(), Admin
 }
 
 /// Reconciles the groups after a recovery.
-async fn reconcile<'a>(
-    client: &'a StoreClient,
-    admin: &'a RequestHandler,
+async fn reconcile(
+    client: &StoreClient,
+    admin: &RequestHandler,
     left: &mut UnreconciledAccounts,
 ) -> Result<(), StoreError> {
-    let remove = move |address: Address| -> StoreFuture<'a, ()> {
+    let remove = move |address: Address| -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let request =
                 AdminRequest::AccountRemove { address: address.clone(), alias_to: Vec::new() };

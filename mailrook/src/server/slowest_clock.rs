@@ -41,7 +41,7 @@ mod tests {
             for (hours, slowest, own, lag) in steps {
                 tokio::time::sleep(DAY / 24 * hours).await;
                 let time =
-                    |days| Timestamp(0).saturating_add(started.elapsed() + DAY * (200 - days));
+                    |days: u32| Timestamp(0).saturating_add(started.elapsed() + DAY * (200 - days));
                 assert_eq!(clock.lag(time(slowest), time(own)), DAY * lag);
             }
         }
