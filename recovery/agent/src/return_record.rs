@@ -73,8 +73,6 @@ impl RecoveryFiles {
         {
             return Err(at(&plan)(error));
         }
-        // The progress of an interrupted merge says nothing about this one.
-        drop(fs::remove_dir_all(self.merge_folder()));
         // The operator has chosen the other node's history, even if that node was reverted.
         MemberList::forget_generations(&self.cluster).map_err(RecoveryError::failed)?;
         let mut store = match opened {

@@ -46,6 +46,10 @@ impl RecoveryAgent {
         if let Ok(node) = access.node() {
             node.fence(PARTNER_WENT_ON);
         }
+        if returned.as_ref().is_some_and(|record| !record.is_merged()) {
+            // The progress of an interrupted merge says nothing about the next.
+            drop(fs::remove_dir_all(self.files().merge_folder()));
+        }
         let left = returned.as_ref().map(|record| record.left.clone()).unwrap_or_default();
         let record =
             ReturnRecord { node: access.identity.1, takeover, stage: ReturnStage::Yielded, left };

@@ -1,4 +1,4 @@
-//! What the quota sweep learns from the server process.
+//! Facts of the server process that the quota sweep needs.
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::ServerStatus;
