@@ -91,7 +91,7 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
             ),
             RecoveryProblem::Unmerged(error) => (
                 format!(
-                    "This node was taken over from, and its mail is not merged yet{}.",
+                    "The site has gone on without this node, and its mail is not merged yet{}.",
                     error.map(|error| format!(": {error}")).unwrap_or_default()
                 ),
                 "The node keeps trying, and catches up afterwards. Do not remove it before that.",

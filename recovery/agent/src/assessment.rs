@@ -60,9 +60,16 @@ impl Survey<'_> {
         let intact = || self.replicas(shard).filter(|(_, replica)| is_usable(replica));
         let best = intact().max_by_key(|(_, replica)| position(replica))?;
         // Reverted machines may have served since, with terms and indexes that others have too.
-        let served = intact().max_by_key(|(_, replica)| replica.applied.time_ms)?;
-        let has_served = served.1.applied.time_ms > best.1.log_time_ms
-            && served.1.recovery_count() == best.1.recovery_count();
+        let is_later = |of: &ReplicaReport| {
+            of.log_time_ms > best.1.log_time_ms && of.recovery_count() == best.1.recovery_count()
+        };
+        let later = Vec::from_iter(intact().filter(|(_, replica)| is_later(replica)));
+        // After a restart, a committed entry may not be applied yet.
+        let has_served = later.iter().any(|(_, replica)| {
+            replica.applied.time_ms > best.1.log_time_ms || 2 * later.len() > replica.voters.len()
+        });
+        let served =
+            later.into_iter().max_by_key(|(_, replica)| replica.log_time_ms).unwrap_or(best);
         Some(if has_served && !self.old_copies().is_empty() { served } else { best })
     }
 

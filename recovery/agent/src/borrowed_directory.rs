@@ -2,8 +2,11 @@
 //! directory to give up with them. Only one from its own history says whose mail they hold, because the
 //! reverted nodes may have assigned the same IDs again.
 
-use std::{fs, path::PathBuf};
+use std::{collections::BTreeMap, fs, path::PathBuf};
 
+use mailrook_cluster::{ImportPosition, SurvivingReplica};
+use mailrook_kv::{KeySpace, WriteOp};
+use mailrook_store_client::state_machine_factory;
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{
@@ -41,6 +44,27 @@ impl NodeAccess {
     }
 }
 
+/// Reads an intact directory. A stopped replica's tables may lack much of its log, which must stay unapplied.
+fn read_directory(replica: &SurvivingReplica) -> Option<ForkRecord> {
+    let report = replica.report(false).ok().filter(|report| report.is_intact())?;
+    if !replica.is_set_aside() {
+        return ForkRecord::read(replica, report.applied).ok();
+    }
+    let (index, term, time_ms) = (report.last_index, report.last_term, report.log_time_ms);
+    let record = ForkRecord::read(replica, ImportPosition { index, term, time_ms }).ok()?;
+    let machine = state_machine_factory()(ShardId::META);
+    let writes =
+        replica.try_entries_after(&*machine, report.applied.index, |_, all| Ok(all.clone()));
+    let mut records = BTreeMap::from_iter(record.records);
+    for (_, key, write) in writes.ok()?.into_writes().filter(|of| of.0 == KeySpace::Index) {
+        match write {
+            WriteOp::Put(value) => records.insert(key, value),
+            WriteOp::Delete => records.remove(&key),
+        };
+    }
+    Some(ForkRecord { records: records.into_iter().collect(), ..record })
+}
+
 impl RecoveryFiles {
     /// Reads a part of this node's directory, as it was at the request for the first.
     pub(crate) fn lend_directory(
@@ -53,10 +77,7 @@ impl RecoveryFiles {
             return Ok(Vec::new());
         } else if offset == 0 {
             let replica = access.surviving()?.into_iter().find(|of| of.shard() == ShardId::META);
-            let record = replica.and_then(|replica| {
-                let report = replica.report(false).ok().filter(|report| report.is_intact())?;
-                ForkRecord::read(&replica, report.applied).ok()
-            });
+            let record = replica.as_ref().and_then(read_directory);
             let Some(record) = record else { return Ok(Vec::new()) };
             write(&path, &record.encode())?;
         }
