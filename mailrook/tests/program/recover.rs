@@ -215,7 +215,8 @@ fn third_node_is_merged_into_a_reverted_majority_that_has_served() {
     site.machines.kill(&[2]);
     site.machines.revert(&[0, 1]);
     site.node().until_ready();
-    site.deliver_unseen(USERS[0], "after the revert");
+    // Each shard goes on from the reverted nodes only if they have changed it.
+    USERS.into_iter().for_each(|user| site.deliver_unseen(user, "after the revert"));
 
     site.machines.nodes[2].serve();
     site.machines.nodes[..2].iter().for_each(|node| node.until_status("old copy"));
@@ -225,6 +226,49 @@ fn third_node_is_merged_into_a_reverted_majority_that_has_served() {
     site.forget_uids();
     assert_eq!(site.check(), "held");
     site.node().retry(&["cluster", "verify"]);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn node_without_the_directory_is_merged_into_a_reverted_majority_that_has_restarted() {
+    let (mut site, all) = (Site::new(Machines::new(5), false), [0, 1, 2, 3, 4]);
+    site.form(0..5);
+    site.populate();
+    // Between them, these two hold each group once, so one has a shard but no directory.
+    let spared = wait_until(TIMEOUT, "even replicas", || {
+        let groups = site.until_replicated();
+        let holds = |group: &serde_json::Value, at: usize| {
+            group["voters"].as_array().unwrap().contains(&name(at).into())
+        };
+        let mut pairs = all.into_iter().flat_map(|one| all.map(|other| [one, other]));
+        let found =
+            pairs.find(|[one, other]| groups.iter().all(|of| holds(of, *one) != holds(of, *other)));
+        found.ok_or(format!("{groups:?}"))
+    })
+    .unwrap();
+    let reverted = Vec::from_iter(all.into_iter().filter(|at| !spared.contains(at)));
+    site.at = reverted[0];
+    site.machines.save(&reverted, &all);
+    site.change();
+    site.node().retry(&["cluster", "verify"]);
+    site.machines.kill(&spared);
+    site.machines.revert(&reverted);
+    site.node().until_ready();
+    USERS.into_iter().for_each(|user| site.deliver_unseen(user, "after the revert"));
+    for _ in 0..5 {
+        site.machines.kill(&reverted);
+        reverted.iter().for_each(|at| site.machines.nodes[*at].serve());
+        site.node().until_ready();
+    }
+
+    spared.iter().for_each(|at| site.machines.nodes[*at].serve());
+    reverted.iter().for_each(|at| site.machines.nodes[*at].until_status("old copy"));
+    site.run("recover --yes");
+    // A node takes replicas only after its merge.
+    site.until_replicated();
+    site.machines.until_connected(&all);
+    site.forget_uids();
+    assert_eq!(site.check(), "held");
 }
 
 #[test]

@@ -40,7 +40,7 @@ impl Machines {
         }
     }
 
-    /// Waits until all members are ready, hold all groups, and have seen each other's latest start.
+    /// Waits until all members are ready, and have seen each other's latest start. Fewer than five hold all groups.
     pub fn until_connected(&self, members: &[usize]) {
         for at in members {
             let node = &self.nodes[*at];
@@ -48,8 +48,9 @@ impl Machines {
             wait_until(TIMEOUT, "all nodes", || {
                 let list = node.json(&["node", "list", "--json"])?;
                 let all = list.as_array().ok_or("no list")?.iter();
-                let count =
-                    all.filter(|peer| peer["reachable"] == true && peer["replicas"] == 3).count();
+                let is_filled =
+                    |peer: &serde_json::Value| members.len() == 5 || peer["replicas"] == 3;
+                let count = all.filter(|peer| peer["reachable"] == true && is_filled(peer)).count();
                 (count == members.len()).then_some(()).ok_or(list.to_string())
             })
             .unwrap();

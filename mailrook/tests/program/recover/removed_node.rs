@@ -27,6 +27,8 @@ fn lost_node_is_merged_once_and_revives_nothing() {
     site.deliver("only on the lost nodes");
     deliver(site.node().port("smtp"), OLD, "for a removed account");
     add_account_with_mail(&site, NEW);
+    let put = format!("sieve put --account {NEW} rules --activate");
+    assert_eq!(site.node().run_typing(&words(&put), "keep;").0, 0);
     site.machines.kill(&[1, 2]);
     site.at = 0;
     site.machines.nodes[0].serve();
@@ -56,6 +58,8 @@ fn lost_node_is_merged_once_and_revives_nothing() {
         site.check_mail();
         let accounts = site.run("account list --json");
         assert!(accounts.contains(NEW), "{accounts}");
+        let scripts = site.node().json(&["sieve", "list", "--account", NEW, "--json"]).unwrap();
+        assert!(scripts[0]["name"] == "rules" && scripts[0]["active"] == false, "{scripts}");
         assert!(!accounts.contains(OLD) && !accounts.contains("recovered-"), "{accounts}");
         assert_eq!(site.rights(), ["password", "token", "role", "share"]);
         assert!(site.run("admin token list").contains("later"));
