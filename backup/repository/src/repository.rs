@@ -84,10 +84,11 @@ impl Repository {
         })
     }
 
-    /// Creates a repository in `storage`, which must not contain one. `text` is its `format` file.
+    /// Creates a repository with `format` in `storage`, which must not contain one.
     pub(crate) fn create(
         storage: Arc<dyn Storage>,
         target: &BackupTarget,
+        format: Format,
         text: String,
     ) -> Result<Repository, BackupError> {
         let (prepared, snapshots) = (storage.prepare(&FOLDERS), storage.list("snapshots"));
@@ -101,8 +102,15 @@ impl Repository {
             });
         }
         prepared.and(snapshots)?;
-        storage.write(FORMAT_FILE, text.into())?;
-        Repository::open(storage, target)
+        storage.write(FORMAT_FILE, text.clone().into())?;
+        Ok(Repository {
+            storage,
+            format,
+            format_file: Some(text.into()),
+            target: target.to_string(),
+            cache: OnceLock::new(),
+            degraded_indexes: Mutex::default(),
+        })
     }
 
     /// Returns the location of the repository.

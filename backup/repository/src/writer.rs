@@ -104,7 +104,8 @@ impl BackupWriter {
             Err(BackupError::NoRepository { .. }) => {
                 let mut format = Format::new(secrets)?;
                 format.add_keys(recipients, &secrets.object_names(recipients));
-                Repository::create(storage, target, format.to_text(secrets))?
+                let text = format.to_text(secrets);
+                Repository::create(storage, target, format, text)?
             }
             repository => repository?,
         };
