@@ -10,7 +10,7 @@ use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -31,6 +31,8 @@ const LASTS: Duration = Duration::from_secs(30);
 const LASTS_LONG: Duration = Duration::from_secs(600);
 /// Pause between two messages to an account.
 const PACE: Duration = Duration::from_millis(150);
+/// Number of messages that each client gets while nodes are killed.
+const MESSAGES_MIN: usize = 21;
 /// Time for a client to start and log in, on a busy machine.
 const READY_WITHIN: Duration = Duration::from_secs(180);
 /// Time for a client to fetch the last messages.
@@ -75,6 +77,7 @@ fn real_clients_see_no_errors_while_back_ends_are_killed() {
     // The mail stops first; then the clients fetch the last messages and end.
     let (no_more, stop) = (AtomicBool::new(false), AtomicBool::new(false));
     let (no_more, stop, space) = (&no_more, &stop, &*space);
+    let short_senders = &AtomicUsize::new(accounts.len());
     let folders = PROGRAMS.map(|_| tempfile::tempdir().unwrap());
     let (found, kills) = thread::scope(|scope| {
         let programs = PROGRAMS.iter().zip(&accounts).zip(&folders);
@@ -95,10 +98,10 @@ fn real_clients_see_no_errors_while_back_ends_are_killed() {
         }
         let sending: Vec<_> = accounts
             .iter()
-            .map(|account| scope.spawn(move || send(space, account, no_more)))
+            .map(|account| scope.spawn(move || send(space, account, no_more, short_senders)))
             .collect();
         let no_more = Signal(no_more);
-        let kills = kill_in_turn(&mut cluster, lasts());
+        let kills = kill_in_turn(&mut cluster, lasts(), short_senders);
         drop(no_more);
         let sent: Vec<Vec<String>> = sending.into_iter().map(|s| s.join().unwrap()).collect();
         drop(stop);
@@ -113,7 +116,7 @@ fn real_clients_see_no_errors_while_back_ends_are_killed() {
     for (number, (program, sent, taken)) in found.into_iter().enumerate() {
         let taken = taken.unwrap_or_else(|_| panic!("{} failed, see above", program.name));
         println!("{}: {} messages, {kills} kills", program.name, sent.len());
-        assert!(sent.len() > 20, "only {} messages were sent", sent.len());
+        assert!(sent.len() >= MESSAGES_MIN, "only {} messages were sent", sent.len());
         assert_eq!(counted(&taken), counted(&sent), "what {} has", program.name);
         let mut imap = cluster.imap(STAYS, number).unwrap();
         let kept = program.mailboxes.iter().flat_map(|name| subjects(&mut imap, name));
@@ -143,9 +146,11 @@ impl Drop for Signal<'_> {
 }
 
 /// Kills the other nodes in turn; returns the number of kills.
-fn kill_in_turn(cluster: &mut Cluster, lasts: Duration) -> usize {
+fn kill_in_turn(cluster: &mut Cluster, lasts: Duration, short_senders: &AtomicUsize) -> usize {
     let (begun, mut kills) = (Instant::now(), 0);
-    while begun.elapsed() + KILLED_EVERY <= lasts {
+    // A busy machine needs more rounds for the same mail.
+    let is_short = || short_senders.load(Ordering::Relaxed) > 0 && begun.elapsed() < READY_WITHIN;
+    while begun.elapsed() + KILLED_EVERY <= lasts || is_short() {
         let next = begun + KILLED_EVERY * (kills as u32) + KILLED_EVERY / 2;
         thread::sleep(next.saturating_duration_since(Instant::now()));
         let victim = DIE[kills % DIE.len()];
@@ -159,7 +164,12 @@ fn kill_in_turn(cluster: &mut Cluster, lasts: Duration) -> usize {
 }
 
 /// Sends messages with unique subjects, each until it is acknowledged; returns the subjects.
-fn send(space: &Space, account: &Account, no_more: &AtomicBool) -> Vec<String> {
+fn send(
+    space: &Space,
+    account: &Account,
+    no_more: &AtomicBool,
+    short_senders: &AtomicUsize,
+) -> Vec<String> {
     space.enter().unwrap();
     set_patience(Duration::from_secs(30));
     let mut sent = Vec::new();
@@ -180,6 +190,7 @@ fn send(space: &Space, account: &Account, no_more: &AtomicBool) -> Vec<String> {
             }
         }
         sent.push(subject);
+        short_senders.fetch_sub(usize::from(sent.len() == MESSAGES_MIN), Ordering::Relaxed);
         thread::sleep(PACE);
     }
     sent
