@@ -67,6 +67,7 @@ features! {
 
     CommonDefaults = 17, "keeping deleted mail, rebalancing and adding shards by default";
     ImportOnce = 17, "an import that skips deleted and moved mail";
+    TimedAccountIds = 17, "deriving account IDs from the log time";
 }
 
 /// Implements `required_feature()` for enums of requests. Each table has the variants that every

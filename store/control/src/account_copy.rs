@@ -35,7 +35,7 @@ impl AccountCopy<'_> {
     }
 
     /// True if this served copy may belong to an earlier account with the ID of `record`, which a
-    /// reverted directory assigns again. INBOX's UIDVALIDITY is its creation time in seconds, unless it
+    /// reverted directory below level 17 assigns again. INBOX's UIDVALIDITY is its creation time in seconds, unless it
     /// was imported, so a value that the account's own shard has too is not suspect.
     pub(crate) async fn predates(self, record: &AccountRecord) -> Result<bool, StoreError> {
         let Some(found) = self.inbox_uid_validity().await? else { return Ok(false) };
@@ -77,7 +77,7 @@ impl AccountCopy<'_> {
 pub(crate) fn predating_copy_cause(shard: ShardId) -> String {
     format!(
         "the copy on shard {shard} is older than the account, and is left alone because it may be \
-         another user's: see docs/reference/known-issues.md"
+         another user's: see docs/reference/manual-recovery.md"
     )
 }
 

@@ -5,12 +5,32 @@ use mailrook_types::{AccountId, Address, Feature, ShardId};
 
 use super::{CommandHandler, HandlerError, HandlerResult};
 use crate::{
-    AccountHome, AccountRecord, AliasRecord, Credential, ForeignPassword, MetaRefusal, MetaReply,
-    NewAccount, PendingAccountRemoval, PolicyKey, PolicyKind, PolicySubject, key,
+    AccountHome, AccountRecord, AliasRecord, Credential, ForeignPassword, IDS_SKIPPED, MetaRefusal,
+    MetaReply, NewAccount, PendingAccountRemoval, PolicyKey, PolicyKind, PolicySubject, key,
     tables::{delete, put},
 };
 
+/// Number of account IDs for each millisecond of log time. It is a prime, so that their remainders spread
+/// evenly, and small enough for IDs to stay exact in JavaScript.
+const IDS_PER_MILLISECOND: u64 = 127;
+
 impl CommandHandler<'_, '_> {
+    /// Assigns an ID above all earlier ones. In a cluster it keeps up with the time, because a reverted
+    /// directory has forgotten IDs under which other nodes' shards still hold mail.
+    fn next_account_id(&mut self) -> Result<AccountId, KvError> {
+        let tables = self.tables();
+        let mut id = tables.counter(key::NEXT_ACCOUNT)? + 1;
+        if tables.has_feature(Feature::TimedAccountIds)? && tables.nodes(None, 2)?.len() > 1 {
+            let time = u64::try_from(self.now.0).unwrap_or(0);
+            let due = time.saturating_mul(IDS_PER_MILLISECOND);
+            // After a clock that was ahead, only a varying step keeps two histories apart.
+            let is_ahead = id.saturating_sub(due) > IDS_SKIPPED;
+            id = if is_ahead { id.saturating_add(time % IDS_SKIPPED) } else { id.max(due) };
+        }
+        put(self.view, key::counter(key::NEXT_ACCOUNT), &id);
+        Ok(AccountId(id))
+    }
+
     pub(super) fn add_account(&mut self, new: NewAccount, home: AccountHome) -> HandlerResult {
         let row = self.require_primary_domain(&new.address.domain)?;
         if let Some(present) = self.tables().account_by_address(&new.address)? {
@@ -34,7 +54,8 @@ impl CommandHandler<'_, '_> {
 
         self.remove_default_alias(&new.address)?;
         self.count_home(&home, 1)?;
-        let id = AccountId(self.next_number(key::NEXT_ACCOUNT)?);
+        let is_first = self.tables().counter(key::NEXT_ACCOUNT)? == 0;
+        let id = self.next_account_id()?;
         let credentials_version = 1;
         let stamp = |credential| Credential {
             version: credentials_version,
@@ -62,7 +83,9 @@ impl CommandHandler<'_, '_> {
         let mut row = self.require_domain(&record.address.domain)?;
         row.accounts += 1;
         self.put_domain(&row);
-        self.appoint_first_account(&record)?;
+        if is_first {
+            self.appoint_first_account(&record)?;
+        }
         Ok(MetaReply::Account(Box::new(record)))
     }
 

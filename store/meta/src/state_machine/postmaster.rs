@@ -41,7 +41,7 @@ impl CommandHandler<'_, '_> {
         &mut self,
         record: &AccountRecord,
     ) -> Result<(), HandlerError> {
-        if record.id.0 != 1 || !self.tables().has_feature(Feature::PostmasterAliases)? {
+        if !self.tables().has_feature(Feature::PostmasterAliases)? {
             return Ok(());
         }
         self.add_default_alias(&record.address.domain, &record.address)

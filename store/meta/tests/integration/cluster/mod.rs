@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
+mod account_ids;
 mod account_moves;
 mod ca;
 mod model;
