@@ -55,9 +55,9 @@ impl KeptMail<'_> {
         dry_run: bool,
     ) -> Result<Page<BTreeMap<MailboxName, RestoreCounts>>, StoreError> {
         let page = self.page(selection, cursor, Order::OldestFirst, usize::MAX).await?;
-        let latest = self.latest_deletions(selection, &page).await?;
-        let bodies = Vec::from_iter(page.items.iter().map(|(_, kept)| kept.hash));
-        let live = self.live_copies(bodies).await?;
+        let twins = self.with_bodies(page.items.iter().map(|(_, of)| of.hash).collect()).await?;
+        let latest = self.latest_deletions(selection, &page, &twins).await?;
+        let live = self.live_copies(&twins).await?;
         let mut usage = self.services.mailstore.quota(self.owner.id).await?.unwrap_or_default();
         let mut by_folder: BTreeMap<MailboxName, Vec<KeptMessage>> = BTreeMap::new();
         for (folder, kept) in page.items {
@@ -106,15 +106,37 @@ impl KeptMail<'_> {
         Ok(Page { items, next: page.next })
     }
 
+    /// Finds the account's live and kept messages that have one of these bodies.
+    async fn with_bodies(
+        &self,
+        bodies: Vec<BlobHash>,
+    ) -> Result<BTreeMap<MessageId, BlobHash>, StoreError> {
+        let (store, account) = (self.services.mailstore, self.owner.id);
+        let (mut found, mut next) = (BTreeMap::new(), (!bodies.is_empty()).then_some(MessageId(0)));
+        while let Some(first) = next {
+            let call = retention_call::with_bodies(account, bodies.clone(), first);
+            let page = store.read_account(account, call).await?.unwrap_or_default();
+            found.extend(page.found);
+            next = page.next;
+        }
+        Ok(found)
+    }
+
     /// Finds the last deleted copy of each folder and body of a page, because it has the latest flags.
-    /// It may be on a later page.
+    /// Of the later pages, only the `twins` are read.
     async fn latest_deletions(
         &self,
         selection: &Selection,
         page: &Page<Vec<(MailboxName, KeptMessage)>>,
+        twins: &BTreeMap<MessageId, BlobHash>,
     ) -> Result<HashMap<(MailboxName, BlobHash), MessageId>, StoreError> {
         let own = page.items.iter().map(|(folder, of)| ((folder.clone(), of.hash), of.message));
         let (mut latest, mut next) = (HashMap::from_iter(own), page.next);
+        let messages = match &selection.messages {
+            Some(named) => named.iter().copied().filter(|id| twins.contains_key(id)).collect(),
+            None => twins.keys().copied().collect(),
+        };
+        let selection = &Selection { messages: Some(messages), ..selection.clone() };
         while next.is_some() {
             let later = self.page(selection, next, Order::OldestFirst, usize::MAX).await?;
             for (folder, kept) in later.items {
@@ -125,28 +147,21 @@ impl KeptMail<'_> {
         Ok(latest)
     }
 
-    /// Finds the copies of these bodies in the account's folders.
-    async fn live_copies(&self, bodies: Vec<BlobHash>) -> Result<LiveMail, StoreError> {
+    /// Finds the copies of these messages in the account's folders.
+    async fn live_copies(
+        &self,
+        bodies: &BTreeMap<MessageId, BlobHash>,
+    ) -> Result<LiveMail, StoreError> {
         let (store, account) = (self.services.mailstore, self.owner.id);
         let mut by_folder: BTreeMap<&MailboxName, Vec<Message>> = BTreeMap::new();
-        let mut next = (!bodies.is_empty()).then_some(MessageId(0));
-        while let Some(first) = next {
-            let call = retention_call::with_bodies(account, bodies.clone(), first);
-            let page = store.read_account(account, call).await?.unwrap_or_default();
-            next = page.next;
-            let hashes: HashMap<MessageId, BlobHash> = page.found.into_iter().collect();
-            let emails = store.emails(account, hashes.keys().copied().collect(), false);
-            for email in emails.await?.unwrap_or_default() {
-                for copy in &email.locations {
-                    let name = self.destinations.names.get(&copy.mailbox);
-                    if let Some((name, body)) = name.zip(hashes.get(&email.message)) {
-                        let is_marked = copy.flags.system.contains(SystemFlags::DELETED);
-                        by_folder.entry(name).or_default().push(message(
-                            email.message,
-                            *body,
-                            is_marked,
-                        ));
-                    }
+        let emails = store.emails(account, bodies.keys().copied().collect(), false);
+        for email in emails.await?.unwrap_or_default() {
+            for copy in &email.locations {
+                let name = self.destinations.names.get(&copy.mailbox);
+                if let Some((name, body)) = name.zip(bodies.get(&email.message)) {
+                    let is_marked = copy.flags.system.contains(SystemFlags::DELETED);
+                    let copy = message(email.message, *body, is_marked);
+                    by_folder.entry(name).or_default().push(copy);
                 }
             }
         }

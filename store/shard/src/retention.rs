@@ -87,7 +87,8 @@ pub enum RetentionQuery {
     },
     /// UIDs in [`KEPT_MAILBOX_ID`] of those of the messages that are kept.
     Uids(Vec<MessageId>),
-    /// Next page of the messages that have one of these bodies. It may include expunged ones.
+    /// Next page of the messages that have one of these bodies. It includes kept ones, and may
+    /// include expunged ones.
     WithBodies {
         /// Hashes of the bodies.
         bodies: Vec<BlobHash>,

@@ -84,8 +84,7 @@ fn with_bodies(
             return Ok(ControlFlow::Break(()));
         }
         examined += 1;
-        let mut copies = record.email.iter().flat_map(|email| &email.copies);
-        if bodies.contains(&record.hash) && copies.all(|(of, _)| *of != KEPT_MAILBOX_ID) {
+        if bodies.contains(&record.hash) {
             page.found.push((MessageId(message), record.hash));
         }
         Ok(ControlFlow::Continue(()))
