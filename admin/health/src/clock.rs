@@ -32,9 +32,9 @@ pub fn clock_problems(host: &Domain, clock: &ClockStatus, log_lead: Duration) ->
         let off = clock_off(millis(clock.unconfirmed_jump));
         add(
             format!(
-                "The clock of {host} is {off} its last known time: the server was off for that long, or the clock is wrong."
+                "The clock of {host} is {off} its last known time: the server was off for that long, or a clock in the site is or was wrong."
             ),
-            "Check the date. If it is correct, this notice clears within an hour. For one day, \
+            "Check the date on all nodes. Once it is correct, this notice clears within an hour. For one day, \
              the missing time does not count towards queue lifetime or backup retention.",
         );
     }

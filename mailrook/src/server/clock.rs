@@ -14,7 +14,7 @@ use mailrook_types::{Domain, ShardId, Timestamp};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use super::{RunningServer, slowest_clock::SlowestClock, store::StoreServices};
+use super::{RunningServer, store::StoreServices};
 
 /// Interval between readings of the node's clock. [`Timestamp::now`] follows the monotonic clock in between.
 const READ_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,14 +40,15 @@ pub(super) fn start(jobs: &mut Supervisor, running: &Arc<RunningServer>) {
 }
 
 /// Passes the node's clock state to [`Timestamp`], which provides the process's current time.
-pub(super) fn publish(store: &StoreServices, slowest: &mut SlowestClock) -> ClockStatus {
-    let clock = store.node.clock_status();
+pub(super) fn publish(store: &StoreServices) -> ClockStatus {
     // Without a majority that agrees, each node uses its own clock.
-    let cluster = store.cluster.as_ref().filter(|_| most_clocks_agree(store) == Some(false));
-    let offset_ms = cluster.map_or(0, |cluster| cluster.admission.lowest_clock_offset_ms());
-    let lag =
-        slowest.lag(Timestamp(clock.now_ms.saturating_add(offset_ms)), Timestamp(clock.now_ms));
-    Timestamp::set_unconfirmed_jump(clock.unconfirmed_jump.max(lag));
+    if let Some(cluster) = &store.cluster
+        && most_clocks_agree(store) == Some(false)
+    {
+        store.node.note_peer_clock(cluster.admission.lowest_clock_offset_ms());
+    }
+    let clock = store.node.clock_status();
+    Timestamp::set_unconfirmed_jump(clock.unconfirmed_jump);
     // Otherwise, pings from other nodes set the time together with the matching correction.
     if most_clocks_agree(store).is_none() {
         Timestamp::set_cluster_time(Some(Timestamp(clock.now_ms)));
@@ -94,9 +95,9 @@ pub(super) fn problems(running: &RunningServer, host: &Domain, node: &NodeStatus
 }
 
 async fn keep_time(running: &RunningServer) {
-    let (mut before, mut slowest) = (ClockStatus::default(), SlowestClock::default());
+    let mut before = ClockStatus::default();
     loop {
-        if let Some(clock) = open_store(running).map(|store| publish(&store, &mut slowest)) {
+        if let Some(clock) = open_store(running).map(|store| publish(&store)) {
             if before.ignored_jump.is_zero() && !clock.ignored_jump.is_zero() {
                 let seconds = clock.ignored_jump.as_secs();
                 warn!(

@@ -49,7 +49,7 @@ mod services;
 mod settings;
 mod shared_limits;
 mod site_settings;
-mod slowest_clock;
+
 mod start_error;
 mod startup_status;
 mod store;

@@ -206,7 +206,7 @@ impl StoreServices {
         store.size_memory_pool(config);
         super::search_dump::load(&store, &dir).await;
         store.wait_for_directory(starting).await?;
-        super::clock::publish(&store, &mut Default::default());
+        super::clock::publish(&store);
         if store.cluster.is_none() {
             store.check_level().await?;
             store.warn_if_shard_count_differs(config.store.shards);

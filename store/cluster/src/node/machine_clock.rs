@@ -40,9 +40,10 @@ pub struct ClockStatus {
     pub now_ms: i64,
     /// Forward jump of the local clock that is currently being ignored, or zero.
     pub ignored_jump: Duration,
-    /// Forward jump that was accepted within the last day, at or after startup, or zero.
+    /// Lead over the slowest clock that the site has used within the last day, or zero if that is under a
+    /// day. Data may look older than it is by so much. The logs' time at startup counts as a clock.
     pub unconfirmed_jump: Duration,
-    /// Time since the unconfirmed clock jump.
+    /// Time since such a clock was last used.
     pub unconfirmed_for: Duration,
 }
 
@@ -69,6 +70,13 @@ impl MachineClock {
         filter.read(self.started.elapsed(), (self.source)())
     }
 
+    /// Notes that the site uses a clock with this offset from the local one.
+    pub(super) fn note_offset(&self, offset_ms: i64) {
+        let (mut filter, uptime) = (self.filter.lock(), self.started.elapsed());
+        let own_ms = filter.read(uptime, (self.source)());
+        filter.note_use(uptime, own_ms.saturating_add(offset_ms));
+    }
+
     /// Returns the clock status, given the offset to the clock of the majority of nodes.
     pub(super) fn status(&self, correction_ms: i64) -> ClockStatus {
         let mut filter = self.filter.lock();
@@ -84,9 +92,9 @@ struct JumpFilter {
     differs_since: Option<Duration>,
     /// Latest log time at startup.
     log_ms: i64,
-    /// Clock origin (wall-clock time minus uptime) before the last accepted forward jump, and the
-    /// uptime at which the jump occurred.
-    before_jump: Option<(i64, Duration)>,
+    /// Origins of the clocks that the site has used within [`UNCONFIRMED`], each with the uptime of its
+    /// last use. Both ascend, because a slower clock makes the earlier ones irrelevant.
+    used: Vec<(i64, Duration)>,
 }
 
 impl JumpFilter {
@@ -95,7 +103,7 @@ impl JumpFilter {
             believed_origin_ms: wall_ms,
             differs_since: None,
             log_ms,
-            before_jump: (log_ms > 0).then_some((log_ms, Duration::ZERO)),
+            used: Vec::from_iter((log_ms > 0).then_some((log_ms, Duration::ZERO))),
         }
     }
 
@@ -114,10 +122,7 @@ impl JumpFilter {
                 jump_ms,
                 "the system clock jumped and was not corrected; accepting the new time"
             );
-            if jump_ms > 0 {
-                let earlier = self.origin_before_jump(uptime).unwrap_or(i64::MAX);
-                self.before_jump = Some((earlier.min(self.believed_origin_ms), uptime));
-            }
+            self.note_use(uptime, believed_ms);
         }
         self.believed_origin_ms = origin_ms;
         self.differs_since = None;
@@ -133,22 +138,26 @@ impl JumpFilter {
         }
     }
 
-    fn origin_before_jump(&self, uptime: Duration) -> Option<i64> {
-        let (origin_ms, at) = self.before_jump?;
-        (uptime.saturating_sub(at) < UNCONFIRMED).then_some(origin_ms)
+    fn note_use(&mut self, uptime: Duration, time_ms: i64) {
+        let origin_ms = time_ms.saturating_sub(millis(uptime));
+        self.used.retain(|(earlier_ms, at)| {
+            span(*earlier_ms, origin_ms) > CLOCK_JUMP_MIN
+                && uptime.saturating_sub(*at) < UNCONFIRMED
+        });
+        self.used.push((origin_ms, uptime));
     }
 
     fn status(&mut self, uptime: Duration, wall_ms: i64, correction_ms: i64) -> ClockStatus {
         let own_ms = self.read(uptime, wall_ms);
         let now_ms = own_ms.saturating_add(correction_ms);
-        let now_origin_ms = now_ms.saturating_sub(millis(uptime));
-        let jump = self.origin_before_jump(uptime).map(|origin_ms| span(origin_ms, now_origin_ms));
-        let jumped_at = self.before_jump.map_or(uptime, |(_, at)| at);
+        self.note_use(uptime, now_ms);
+        let lead = |origin_ms: i64| span(origin_ms.saturating_add(millis(uptime)), now_ms);
+        let slow = &self.used[..self.used.partition_point(|of| lead(of.0) >= UNCONFIRMED)];
         ClockStatus {
             now_ms,
             ignored_jump: span(own_ms, wall_ms),
-            unconfirmed_jump: jump.filter(|jump| *jump >= UNCONFIRMED).unwrap_or_default(),
-            unconfirmed_for: uptime.saturating_sub(jumped_at),
+            unconfirmed_jump: slow.first().map(|of| lead(of.0)).unwrap_or_default(),
+            unconfirmed_for: slow.last().map(|of| uptime.saturating_sub(of.1)).unwrap_or_default(),
         }
     }
 }
@@ -201,7 +210,20 @@ mod tests {
     fn jump_back_and_its_return_are_followed_at_once() {
         let mut filter = JumpFilter::new(START_MS, START_MS);
         assert_eq!(days_at(&mut filter, 1, -3), (-3, 0, 0));
-        assert_eq!(days_at(&mut filter, 2, 0), (0, 0, 0));
+        assert_eq!(days_at(&mut filter, 2, 0), (0, 0, 3));
+        assert_eq!(days_at(&mut filter, 24 * 60, 0), (0, 0, 3));
+        assert_eq!(days_at(&mut filter, 1 + 24 * 60, 0), (0, 0, 0));
+    }
+
+    #[test]
+    fn each_slow_clock_counts_until_a_day_after_its_last_use() {
+        let mut filter = JumpFilter::new(START_MS, START_MS);
+        // The hour, the days by which a peer is behind, and the resulting lead.
+        for (hour, behind, lead) in [(0, 3, 3), (20, 3, 3), (43, 2, 3), (44, 0, 2), (67, 0, 0)] {
+            let uptime = DAY / 24 * hour;
+            filter.note_use(uptime, START_MS + millis(uptime) - behind * millis(DAY));
+            assert_eq!(days_at(&mut filter, 60 * hour, 0), (0, 0, lead), "hour {hour}");
+        }
     }
 
     #[test]

@@ -278,6 +278,11 @@ impl Node {
         self.inner.clock.status(self.inner.clock_correction.get())
     }
 
+    /// Notes that a peer dates mail by a clock with this offset from the majority's time, in milliseconds.
+    pub fn note_peer_clock(&self, offset_ms: i64) {
+        self.inner.clock.note_offset(self.inner.clock_correction.get().saturating_add(offset_ms));
+    }
+
     /// Sets the offset between the clock of the majority of nodes and the local clock, in
     /// milliseconds.
     pub fn set_clock_correction(&self, ms: i64) {
