@@ -51,7 +51,7 @@ pub(super) fn check_drain(now: &ClusterStatus, name: &str) -> Result<(), AdminEr
     }
 }
 
-/// Refuses to remove a former primary whose history is not merged yet.
+/// Refuses to remove a node whose history is not merged yet.
 ///
 /// # Errors
 /// Returns the refusal, or fails if the directory is unavailable.
@@ -59,7 +59,7 @@ pub async fn check_merged(
     directory: &dyn AccountDirectory,
     node: &NodeRecord,
 ) -> Result<(), AdminError> {
-    if Fork::on_node(directory).await?.is_none_or(|(former, _)| former != node.id) {
+    if !Fork::unmerged_nodes(directory).await?.contains(&node.id) {
         return Ok(());
     }
     Err(AdminError::Refused(format!(

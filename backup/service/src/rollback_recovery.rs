@@ -58,9 +58,10 @@ impl RollbackRecovery {
         let claim = guard.with_writer(BackupWriter::claim).await?;
         if let Some(claim) = claim.filter(|claim| claim.detected_ms != guard.record.detected_ms) {
             // A former primary that still runs is no original.
-            let former =
-                Fork::on_node(&guard.replicas.directory).await.map_err(ServiceError::from)?;
-            if former.is_none() && self.yields_to(claim, Timestamp::now()) {
+            let former = Fork::unmerged_nodes(&guard.replicas.directory)
+                .await
+                .map_err(ServiceError::from)?;
+            if former.is_empty() && self.yields_to(claim, Timestamp::now()) {
                 return yield_repository(guard).await;
             }
             warn!("another copy of this server is running, and was refused the backup repository");

@@ -1,6 +1,6 @@
 //! Connects the recovery agent to the process, the admin socket and `status`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{Finding, FindingKind, Severity, Subsystem};
 use mailrook_cluster::{Node, simulation::run_blocking};
@@ -10,11 +10,17 @@ use mailrook_recover::recovery_files;
 use mailrook_recovery::{
     HistoryMerger, LocalReplicas, Member, NodeAccess, RecoveryAgent, RecoveryProblem, describe_left,
 };
+use mailrook_recovery_state::UNRECONCILED;
+use mailrook_store_api::AccountDirectory;
+use mailrook_types::Timestamp;
 
 use super::{StartOptions, cluster_links::ClusterLinks, early_listeners::EarlyListeners};
 
 /// Maximum number of lines on unmerged changes in `status`.
 const LINES_SHOWN: usize = 10;
+
+/// Time after a recovery in which its reconciliation usually ends.
+const RECONCILED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Creates the merger of this node's history after a takeover.
 pub(super) fn merger(config: &Config) -> Arc<dyn HistoryMerger> {
@@ -120,4 +126,32 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
         }));
     }
     findings
+}
+
+/// Reports a reconciliation that is overdue.
+pub(super) async fn unreconciled(directory: &dyn AccountDirectory) -> Option<Finding> {
+    let recovered = UNRECONCILED.get(directory).await.ok()??;
+    let found = "Since the last recovery, not all accounts have been looked up on all shards. One that \
+                 was moved shortly before may show older mail.";
+    let advice = "This ends by itself once all shards answer, and all histories are merged.";
+    let finding = Finding::new(Severity::Warning, "node", &"recovery", found.to_owned());
+    (Timestamp::now().distance(recovered) > RECONCILED_WITHIN)
+        .then(|| finding.with_advice(advice).in_subsystem(Subsystem::Replica))
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_store_memory::MemoryCluster;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn reconciliation_is_a_problem_once_it_is_overdue() {
+        let store = MemoryCluster::new();
+        for (age_ms, is_problem) in [(None, false), (Some(0), false), (Some(3_600_000), true)] {
+            let recovered = age_ms.map(|age_ms| Timestamp(Timestamp::now().0 - age_ms));
+            UNRECONCILED.put(&store, recovered.as_ref()).await.unwrap();
+            assert_eq!(unreconciled(&store).await.is_some(), is_problem);
+        }
+    }
 }

@@ -229,6 +229,10 @@ impl RecoveryAgent {
                 let path = self.files.fork_path(shard);
                 return blocking(move || read_page(&path, offset).map(Response::Page)).await;
             }
+            Request::ReadPositions { lost } => {
+                let path = self.files.positions_path(lost);
+                return blocking(move || read_page(&path, 0).map(Response::Page)).await;
+            }
             Request::ReadDirectory { by, offset } => {
                 let files = self.files.clone();
                 let page = blocking(move || files.lend_directory(&access, (by, offset))).await;

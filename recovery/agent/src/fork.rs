@@ -4,6 +4,7 @@
 //! password hashes, and are readable only by their owner.
 
 use std::{
+    cmp::Reverse,
     fs,
     io::{self, Read, Seek},
     ops::ControlFlow,
@@ -14,7 +15,7 @@ use mailrook_cluster::{
     ImportPosition, QuorumRecovery, SurvivingReplica, former_groups, recovery_term,
 };
 use mailrook_kv::{ApplyError, KeySpace, KvError, ReadView, ScanDirection};
-use mailrook_mailbox::{read_outline, skip_count};
+use mailrook_mailbox::{queue_keys, read_outline, skip_count};
 use mailrook_store_client::state_machine_factory;
 use mailrook_types::{BatchSize, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
@@ -78,28 +79,36 @@ impl RecoveryFiles {
         record: &PlanRecord,
     ) -> Result<(), RecoveryError> {
         // The end of former tables is a fork only if it precedes the other node's record, which goes
-        // with their merge.
+        // with their merge. Their queue still shows what the other node has cancelled, because the merge
+        // has given it every job.
         let has_merged = self.load_return()?.is_some_and(|of| of.is_merged());
         // If the latest tables of a group were of no use, it goes on from those of an earlier return.
         let passed_over = former_groups(&self.store);
         for replica in store.surviving_replicas() {
             let (shard, path) = (replica.shard(), self.fork_path(replica.shard()));
             let recovered = record.own_groups().find(|(recovered, _)| **recovered == shard);
-            let is_merged = has_merged || passed_over.contains_key(&shard);
-            if path.exists()
-                || is_merged
-                    && recovered.is_some_and(|(_, of)| of.source == GroupSource::FORMER_TABLES)
-            {
+            let is_merged = (has_merged || passed_over.contains_key(&shard))
+                && recovered.is_some_and(|(_, of)| of.source == GroupSource::FORMER_TABLES);
+            if path.exists() || is_merged && shard == ShardId::META {
                 continue;
             }
             let term_end = recovered.map_or(u64::MAX, |(_, group)| recovery_term(group.term));
             match ForkRecord::take(&replica, term_end) {
-                Ok(fork) => write(&path, &fork.encode())?,
+                Ok(mut fork) => {
+                    let queue = queue_keys();
+                    fork.records.retain(|(key, _)| !is_merged || queue.contains(key));
+                    write(&path, &fork.encode())?;
+                }
                 // The merge then adds all that the cluster lacks, even if it was deleted.
                 Err(error) => tracing::error!(%shard, %error, "cannot record the group's fork"),
             }
         }
         Ok(())
+    }
+
+    /// File with the positions from which the groups have gone on without the node `lost`.
+    pub fn positions_path(&self, lost: NodeId) -> PathBuf {
+        self.recovery.join(format!("lost-{}", lost.0))
     }
 
     pub(crate) fn fork_folder(&self) -> PathBuf {
@@ -137,7 +146,8 @@ impl RecoveryAgent {
                 self.fetch_record(*node, |offset| Request::ReadFork { shard, offset }).await?,
             );
         }
-        Ok(forks.into_iter().min_by_key(|fork| fork.position.index))
+        // One of them may have only the queue.
+        Ok(forks.into_iter().min_by_key(|fork| (fork.position.index, Reverse(fork.records.len()))))
     }
 
     /// Reads a record from a node, with a request for each offset; `None` if it is missing or damaged.

@@ -51,6 +51,8 @@ pub enum Request {
     Yield { plan: u64, takeover: u64 },
     /// Reads the node's account directory for the node `by`, from this byte on.
     ReadDirectory { by: NodeId, offset: u64 },
+    /// Reads the positions that a recovery on this node has noted when it declared `lost` lost.
+    ReadPositions { lost: NodeId },
 }
 
 /// Result of a request.

@@ -1,7 +1,7 @@
 //! The return of a node that was taken over from: it yields, restarts without replicas, and has its
 //! former tables merged. Only then does it take replicas again.
 
-use std::{collections::BTreeMap, convert::Infallible, fs, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
 use futures::future::{join_all, try_join_all};
 use mailrook_cluster::{FormerTables, ImportPosition, Node, recovery_count};
@@ -106,11 +106,9 @@ impl RecoveryAgent {
         } else {
             let mut left = match record.stage {
                 ReturnStage::Superseded => {
-                    record_revert(client, &record).await?;
-                    tokio::select! {
-                        left = self.merge(client, Arc::clone(merger), ForkCause::Revert) => left?,
-                        never = keep_recorded(client, &record) => match never {},
-                    }
+                    let recorded = Fork::Superseded(record.node).record(client).await;
+                    recorded.map_err(RecoveryError::failed)?;
+                    self.merge(client, Arc::clone(merger), ForkCause::Revert).await?
                 }
                 _ => self.merge(client, Arc::clone(merger), ForkCause::Takeover).await?,
             };
@@ -232,23 +230,6 @@ impl RecoveryAgent {
             Ok(())
         };
         join_all(Vec::from_iter(skips.iter().copied().map(skip))).await.into_iter().collect()
-    }
-}
-
-/// Records the fork of a superseded node, which no takeover has done.
-async fn record_revert(client: &StoreClient, record: &ReturnRecord) -> Result<(), RecoveryError> {
-    if Fork::on_node(client).await.map_err(RecoveryError::failed)?.is_none() {
-        let fork = Fork::Node { node: record.node, takeover: record.takeover };
-        fork.record(client).await.map_err(RecoveryError::failed)?;
-    }
-    Ok(())
-}
-
-/// Takes the place of another node whose merge ends first, because the directory names only one.
-async fn keep_recorded(client: &StoreClient, record: &ReturnRecord) -> Infallible {
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        drop(record_revert(client, record).await);
     }
 }
 

@@ -155,6 +155,22 @@ impl<'a> Survey<'a> {
         self.members.keys().copied().filter(is_unnamed).collect()
     }
 
+    /// Reads each answering node's [file of positions](crate::RecoveryFiles::positions_path) for `lost`.
+    ///
+    /// # Errors
+    /// Fails if one of them no longer answers.
+    pub async fn noted_positions(&self, lost: NodeId) -> Result<Vec<Vec<u8>>, RecoveryError> {
+        let mut files = Vec::new();
+        for node in self.nodes.keys() {
+            match self.relay(*node, Request::ReadPositions { lost }).await {
+                Ok(Response::Page(file)) => files.push(file),
+                Ok(_) | Err(RecoveryError::Unsupported) => {}
+                Err(error) => return Err(self.explain(*node, error)),
+            }
+        }
+        Ok(files)
+    }
+
     /// Sends a request to a member.
     pub(crate) async fn ask(&self, node: NodeId, request: Request) -> Reply {
         self.relay(node, request).await.map_err(|error| self.explain(node, error))

@@ -294,7 +294,10 @@ impl Recover<'_> {
         summary: &mut Summary<'_>,
     ) -> Result<Result<(), RecoveryError>, CliError> {
         match (Sources { command: self, survey, plan, backup }).choose(summary) {
-            Ok(decision) => Ok(self.runtime.block_on(survey.decide(decision))),
+            Ok((decision, positions)) => {
+                let decided = self.runtime.block_on(survey.decide(decision));
+                Ok(decided.map(|()| self.note_positions(plan, &positions)))
+            }
             Err(error) => match self.files.load() {
                 Ok(Some(record))
                     if record.plan.id != plan.id || record.stage != Stage::Prepared =>

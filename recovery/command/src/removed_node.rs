@@ -1,30 +1,26 @@
 //! `recover --merge`, and the positions that a recovery notes for it.
 //!
 //! `recovery/lost-NODE` lists, as JSON, each recovered group's last committed entry when `NODE` was
-//! declared lost. Only the node on which the command ran has it.
+//! declared lost. Only the node on which the command ran has it, so a merge asks all.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, path::Path};
 
 use mailrook_admin_cli::CliError;
 use mailrook_backup::ColdStore;
 use mailrook_backup_service::cold_target;
 use mailrook_cluster::{ImportPosition, LogAnchor, Node, QuorumRecovery, replace_file};
 use mailrook_merge::RemovedNodeMerge;
-use mailrook_recovery::{Decision, GroupSource, Survey};
+use mailrook_recovery::{Decision, GroupSource, Plan, Survey};
 use mailrook_restore::{
     admin_connection::AdminConnection,
     command::{backup::refused, progress::Progress},
 };
 use mailrook_store_client::state_machine_factory;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::ShardId;
 
 use crate::{GO_AHEAD, Recover, channel::Channel, sources::Sources, summary::Summary, to_cli};
 
-type Positions = Vec<(ShardId, ImportPosition)>;
+pub(crate) type Positions = Vec<(ShardId, ImportPosition)>;
 
 impl Recover<'_> {
     /// Previews and merges the data directory `dir`.
@@ -32,7 +28,7 @@ impl Recover<'_> {
         let survey = self.runtime.block_on(Survey::take(channel.agent(), &[])).map_err(to_cli)?;
         let store = open_removed(dir, &survey)?;
         let tables = &store.open_history(&state_machine_factory()).map_err(refused)?;
-        let (known, cold) = (&self.known_positions(&survey, &store), &ColdStore::default());
+        let (known, cold) = (&self.known_positions(&survey, &store)?, &ColdStore::default());
         let config = self.context.effective_config().map(|of| of.config.cold);
         let config = config.unwrap_or_else(|_| self.config.cold.clone());
         if let Some(to) = &config.to {
@@ -54,44 +50,52 @@ impl Recover<'_> {
     }
 
     /// Lists the site's positions that can be compared with those in `store`, latest first.
-    fn known_positions(&self, survey: &Survey<'_>, store: &QuorumRecovery) -> Positions {
+    fn known_positions(
+        &self,
+        survey: &Survey<'_>,
+        store: &QuorumRecovery,
+    ) -> Result<Positions, CliError> {
         let reports = store.surviving_replicas().into_iter().filter_map(|of| of.report(false).ok());
         // A group that was recovered without the site has none of its nodes, but may have its terms.
         let current = reports
             .filter(|of| of.voters.iter().any(|voter| survey.nodes.contains_key(voter)))
             .filter_map(|of| Some((of.shard, survey.best_replica(of.shard)?.1.applied)));
-        let noted = fs::read(self.positions_path(store.node_id())).unwrap_or_default();
-        current.chain(serde_json::from_slice::<Positions>(&noted).unwrap_or_default()).collect()
+        let files =
+            self.runtime.block_on(survey.noted_positions(store.node_id())).map_err(to_cli)?;
+        let noted = files.iter().filter_map(|json| serde_json::from_slice::<Positions>(json).ok());
+        Ok(current.chain(noted.flatten()).collect())
     }
 
-    fn positions_path(&self, lost: NodeId) -> PathBuf {
-        self.files.recovery.join(format!("lost-{}", lost.0))
+    /// Notes the positions of a plan that is decided. Those of one that is cancelled would mislead.
+    pub(crate) fn note_positions(&self, plan: &Plan, positions: &Positions) {
+        let json = serde_json::to_vec(positions).unwrap_or_default();
+        for node in plan.lost.keys() {
+            // Without the file, a merge warns that deleted mail may return.
+            drop(replace_file(&self.files.positions_path(*node), &json));
+        }
     }
 }
 
 impl Sources<'_> {
-    /// Notes the entries from which the groups go on, unless they may lack something before those.
-    pub(crate) fn note_positions(&self, decision: &Decision, last: &BTreeMap<ShardId, LogAnchor>) {
+    /// Lists the entries from which the groups go on, unless they may lack something before those.
+    pub(crate) fn positions(
+        &self,
+        decision: &Decision,
+        last: &BTreeMap<ShardId, LogAnchor>,
+    ) -> Positions {
         if self.plan.replaces_site || self.survey.accepts_damage || !self.plan.old_copies.is_empty()
         {
-            return;
+            return Vec::new();
         }
-        let positions =
-            Positions::from_iter(decision.groups.iter().filter_map(|(shard, group)| {
-                let LogAnchor { index, term, time_ms } = *last.get(shard)?;
-                let applied = self.survey.best_replica(*shard).map(|(_, of)| of.applied.time_ms);
-                let position = ImportPosition { index, term, time_ms: time_ms.or(applied)? };
-                // Without the backup's data, a restored group is empty.
-                let is_backed_up = self.backup.own_groups().contains(shard);
-                let is_empty = group.source == GroupSource::Restored && !is_backed_up;
-                (group.source != GroupSource::FORMER_TABLES && !is_empty)
-                    .then_some((*shard, position))
-            }));
-        let json = serde_json::to_vec(&positions).unwrap_or_default();
-        for node in self.plan.lost.keys() {
-            // Without the file, a merge warns that deleted mail may return.
-            drop(replace_file(&self.command.positions_path(*node), &json));
-        }
+        Positions::from_iter(decision.groups.iter().filter_map(|(shard, group)| {
+            let LogAnchor { index, term, time_ms } = *last.get(shard)?;
+            let applied = self.survey.best_replica(*shard).map(|(_, of)| of.applied.time_ms);
+            let position = ImportPosition { index, term, time_ms: time_ms.or(applied)? };
+            // Without the backup's data, a restored group is empty.
+            let is_backed_up = self.backup.own_groups().contains(shard);
+            let is_empty = group.source == GroupSource::Restored && !is_backed_up;
+            (group.source != GroupSource::FORMER_TABLES && !is_empty).then_some((*shard, position))
+        }))
     }
 }
 

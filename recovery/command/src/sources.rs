@@ -14,6 +14,7 @@ use mailrook_types::{BatchSize, Feature, NodeId, ShardId, Timestamp};
 
 use crate::{
     Recover,
+    removed_node::Positions,
     site_backup::{OpenedSite, SiteBackup},
     summary::Summary,
     to_cli,
@@ -46,7 +47,11 @@ pub(crate) struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    pub(crate) fn choose(&self, summary: &mut Summary<'_>) -> Result<Decision, CliError> {
+    /// Returns the decision, and the positions to note once it is stored.
+    pub(crate) fn choose(
+        &self,
+        summary: &mut Summary<'_>,
+    ) -> Result<(Decision, Positions), CliError> {
         let (mut decision, mut restored) = (Decision::default(), Vec::new());
         let ends = self.backup.ends(self.plan.groups.iter().copied().collect());
         let (mut forks, mut anchors) = (BTreeMap::new(), BTreeMap::new());
@@ -104,15 +109,17 @@ impl Sources<'_> {
         if !restored.is_empty() {
             decision.groups.extend(self.restore(&restored, summary)?);
         }
-        if summary.losses.is_empty() {
-            self.note_positions(&decision, &anchors);
-        }
+        let positions = if summary.losses.is_empty() {
+            self.positions(&decision, &anchors)
+        } else {
+            Vec::new()
+        };
         for (shard, after) in anchors {
             if let Some(loss) = self.unreachable_tail(shard, after)? {
                 summary.losses.add(format!("shard {shard}"), loss);
             }
         }
-        Ok(decision)
+        Ok((decision, positions))
     }
 
     fn own_replica(&self, shard: ShardId, backed_up: u64) -> Result<GroupDecision, CliError> {

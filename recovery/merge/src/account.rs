@@ -112,7 +112,7 @@ impl<'a> AccountMerge<'a> {
                 return Ok(known);
             }
         }
-        let is_unknown = !self.history.forks.contains_key(&before.shard);
+        let is_unknown = self.history.forks.get(&before.shard).is_none_or(|of| of.has_only_queue);
         if owner.is_some() && is_unknown && self.history.removed_node.is_none() {
             report.notes.insert(UNKNOWN_SHARD.to_owned());
         }

@@ -56,12 +56,8 @@ impl BackupMerge<'_> {
         }
         let shared_until = Timestamp(last_position(end, ShardId::META)?.position.time_ms);
         let forks = found.iter().filter_map(|(shard, fork)| match fork {
-            Fork::Absent => {
-                Some((*shard, ForkPoint { state: end, time: shared_until, is_end: true }))
-            }
-            Fork::At(at) => {
-                Some((*shard, ForkPoint { state: &at.source, time: at.time(), is_end: false }))
-            }
+            Fork::Absent => Some((*shard, ForkPoint::new(end, shared_until, true))),
+            Fork::At(at) => Some((*shard, ForkPoint::new(&at.source, at.time(), false))),
             Fork::Unknown => None,
         });
         let merged = History {

@@ -71,6 +71,16 @@ pub(crate) struct ForkPoint<'a> {
     pub time: Timestamp,
     /// True if the other history ends here, so that the site has all of the group.
     pub is_end: bool,
+    /// True if the state has no accounts. It may then be the end of tables that the other history has
+    /// merged, which has queued their new mail under other IDs, and on any shard.
+    pub has_only_queue: bool,
+}
+
+impl<'a> ForkPoint<'a> {
+    /// Describes a whole state.
+    pub(crate) fn new(state: &'a dyn GroupSource, time: Timestamp, is_end: bool) -> ForkPoint<'a> {
+        ForkPoint { state, time, is_end, has_only_queue: false }
+    }
 }
 
 /// The directory of a history.
@@ -123,7 +133,8 @@ impl Merge<'_> {
         };
         let unset_holds = holds.set(server, past.at_end, report)?;
         let live = &LiveDirectory::load(server)?;
-        let mut failure = queue::repeat_deletions(server, history, live, report).err();
+        let mut failure =
+            queue::repeat_deletions(server, (history, past.at_end), live, report).err();
 
         let acquire = || RestoreLease::acquire(server, &|text| self.observer.warn(text));
         let lease = (!dry_run).then(acquire).transpose()?;

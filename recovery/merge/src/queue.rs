@@ -1,8 +1,12 @@
 //! Merge of the queue: the mail that has entered it since the fork, and the mail that has left it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashSet},
+    iter::repeat,
+};
 
 use mailrook_admin_api::{AdminReply, PolicyState, RestoreReply, restore_calls};
+use mailrook_store_api::meta::meta_query;
 use mailrook_store_api::shard::{
     BodySource, DeduplicationKey, DeliveryJobInfo, EnqueueCommand, NewDeliveryJob, NewMessageBody,
     NewQueuedMessage, QueueCommand, QueuedMessageId, QueuedMessageInfo, ShardCommand,
@@ -12,6 +16,7 @@ use mailrook_types::{AccountId, Address, OperationId, ShardId, StoreClientId, Ti
 use crate::{MergeReport, fork::last_position, history::History};
 use mailrook_restore::{
     account::AccountRestore,
+    account_state::DirectoryState,
     admin_connection::AdminConnection,
     counterparts::Counterparts,
     error::RestoreError,
@@ -25,7 +30,7 @@ const NO_ACCOUNT: AccountId = AccountId(u64::MAX);
 /// Deletes the recipients that the history has cancelled, deleted or sent to since the fork.
 pub(crate) fn repeat_deletions(
     server: &AdminConnection,
-    history: &History<'_>,
+    (history, directory): (&History<'_>, &DirectoryState<'_>),
     live: &LiveDirectory,
     report: &mut MergeReport,
 ) -> Result<(), RestoreError> {
@@ -47,7 +52,13 @@ pub(crate) fn repeat_deletions(
                 let is_local = |job: &DeliveryJobInfo| live.has_domain(&job.destination);
                 let (left, end) =
                     (queued_jobs(history.end, *shard)?, Timestamp(end.position.time_ms));
-                for (job, recipients) in ended_jobs(&old, &left, end, &is_local) {
+                let mut copies = Vec::new();
+                if fork.has_only_queue {
+                    for (shard, _) in directory.read(meta_query::shards())? {
+                        copies.extend(queued_jobs(history.end, shard)?);
+                    }
+                }
+                for (job, recipients) in ended_jobs(&old, (&left, &copies), end, &is_local) {
                     let (message, received) = (job.id.message.0, job.received.0);
                     let call = restore_calls::dequeue(
                         site_subject(),
@@ -65,27 +76,27 @@ pub(crate) fn repeat_deletions(
     Vec::from_iter(results).into_iter().collect()
 }
 
-/// Lists the recipients of `old` that are not `left` at the time `end`. A local recipient stays unless
-/// its mail is scheduled, because the source may lack the delivery.
+/// Lists the recipients of `old` that are neither `left` at the time `end`, nor in `copies` under other
+/// IDs. A local recipient stays unless its mail is scheduled, because the source may lack the delivery.
 pub(crate) fn ended_jobs<'a>(
     old: &'a [DeliveryJobInfo],
-    left: &[DeliveryJobInfo],
+    (left, copies): (&[DeliveryJobInfo], &[DeliveryJobInfo]),
     end: Timestamp,
     is_local: &dyn Fn(&DeliveryJobInfo) -> bool,
 ) -> Vec<(&'a DeliveryJobInfo, Vec<Address>)> {
-    let keys = |job: &DeliveryJobInfo| {
-        Vec::from_iter(job.recipients.iter().map(|to| (job.id.message, to.address.clone())))
-    };
-    let left: HashSet<_> = left.iter().flat_map(keys).collect();
+    let addresses =
+        |job: &DeliveryJobInfo| Vec::from_iter(job.recipients.iter().map(|to| to.address.clone()));
+    let left = left.iter().flat_map(|job| repeat(job.id.message).zip(addresses(job)));
+    let copies = copies.iter().flat_map(|job| repeat(job.received).zip(addresses(job)));
+    let (left, copies): (HashSet<_>, HashSet<_>) = (left.collect(), copies.collect());
     let is_scheduled = |job: &DeliveryJobInfo| job.due > end && job.attempts == 0;
     let old = old.iter().filter(|job| job.received <= end && (is_scheduled(job) || !is_local(job)));
     let ended = old.map(|job| {
-        (
-            job,
-            Vec::from_iter(
-                keys(job).into_iter().filter(|key| !left.contains(key)).map(|key| key.1),
-            ),
-        )
+        let is_queued = |to: &Address| {
+            left.contains(&(job.id.message, to.clone()))
+                || copies.contains(&(job.received, to.clone()))
+        };
+        (job, Vec::from_iter(addresses(job).into_iter().filter(|to| !is_queued(to))))
     });
     ended.filter(|(_, recipients)| !recipients.is_empty()).collect()
 }

@@ -28,7 +28,7 @@ const LIMITS: &str = "No access is revoked. Flags, moves, deletions, shares, for
      settings are not copied. Mail from just before the node was lost may return, even if it was deleted.";
 
 const UNKNOWN_FORK: &str = "It is unknown when the site lost that node, so mail, accounts and legal holds \
-     that were removed since MAY RETURN. The node on which `mailrook recover --lost` was run may know.";
+     that were removed since MAY RETURN. If the node on which `mailrook recover --lost` was run is down, start it first.";
 
 /// Merge of a removed node's tables.
 pub struct RemovedNodeMerge<'a> {
@@ -78,7 +78,7 @@ impl RemovedNodeMerge<'_> {
             let known = self.known.iter().filter(|of| of.0 == *shard).map(|of| of.1);
             match shared_part(*position, known) {
                 Shared::All => {
-                    forks.insert(*shard, ForkPoint { state: &end, time, is_end: true });
+                    forks.insert(*shard, ForkPoint::new(&end, time, true));
                     times.insert(*shard, time);
                 }
                 Shared::Before(time) => times.extend([(*shard, time)]),

@@ -95,7 +95,10 @@ impl HistoryMerger for TableMerger {
             &Tables(groups.iter().filter_map(|(shard, of)| Some((*shard, of.fork?))).collect());
         let forks = state.0.iter().map(|(shard, fork)| {
             let is_end = fork.position == end.0[shard].position;
-            (*shard, ForkPoint { state, time: Timestamp(fork.position.time_ms), is_end })
+            let has_only_queue =
+                *shard != ShardId::META && accounts(fork.view).is_ok_and(|all| all.is_empty());
+            let time = Timestamp(fork.position.time_ms);
+            (*shard, ForkPoint { state, time, is_end, has_only_queue })
         });
         // Without a fork, all of the site's grants that these tables lack count as revoked.
         let shared = if state.0.contains_key(&ShardId::META) { state } else { end };

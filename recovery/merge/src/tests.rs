@@ -255,7 +255,8 @@ fn job_that_has_left_the_queue_is_deleted_unless_its_local_delivery_may_be_lost(
     let (mut old, end) = (queued_jobs(&cluster, ONE).unwrap(), Timestamp(cluster.time_ms));
     let mut left = vec![old[0].clone()];
     let ended = |old: &[_], left: &[_], end| {
-        let ended = ended_jobs(old, left, end, &|job| job.destination.as_str() == "example.test");
+        let ended =
+            ended_jobs(old, (left, &[]), end, &|job| job.destination.as_str() == "example.test");
         Vec::from_iter(ended.into_iter().flat_map(|(_, to)| to).map(|to| to.to_string()))
     };
     assert_eq!(ended(&old, &left, end), ["gone@remote.test"]);
@@ -263,6 +264,18 @@ fn job_that_has_left_the_queue_is_deleted_unless_its_local_delivery_may_be_lost(
     (left[0].id.number, old[2].due) = (7, Timestamp(end.0 + 1));
     assert_eq!(ended(&old, &left, end), ["gone@remote.test", "gone@example.test"]);
     assert!(ended(&old, &left, Timestamp(0)).is_empty());
+}
+
+#[test]
+fn job_that_an_earlier_merge_has_copied_has_not_ended() {
+    let (mut cluster, _) = shared_history();
+    cluster.enqueue_for("copied@remote.test");
+    let (old, end) = (queued_jobs(&cluster, ONE).unwrap(), Timestamp(cluster.time_ms));
+    let mut copies = old.clone();
+    copies[0].id.message.0 += 1_000;
+    assert!(ended_jobs(&old, (&[], &copies), end, &|_| false).is_empty());
+    copies[0].received.0 += 1;
+    assert_eq!(ended_jobs(&old, (&[], &copies), end, &|_| false).len(), 1);
 }
 
 #[test]

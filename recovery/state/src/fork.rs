@@ -1,11 +1,13 @@
 //! Forks of the site's history: what it has gone on without, and has yet to merge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_shared_state::{Codec, Setting};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{SETTING_ABANDONED_HISTORIES, SETTING_FORMER_PRIMARY, meta_list},
+    meta::{
+        SETTING_ABANDONED_HISTORIES, SETTING_FORMER_PRIMARY, SETTING_SUPERSEDED_NODES, meta_list,
+    },
 };
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -17,6 +19,8 @@ const IN_BACKUP: Setting<'static, Vec<AbandonedHistory>> =
     Setting::new(SETTING_ABANDONED_HISTORIES, Codec::VERSIONED);
 const ON_NODE: Setting<'static, StoredPrimary> =
     Setting::new(SETTING_FORMER_PRIMARY, Codec::VERSIONED);
+const SUPERSEDED: Setting<'static, BTreeSet<NodeId>> =
+    Setting::new(SETTING_SUPERSEDED_NODES, Codec::JSON);
 
 /// The backup service's records of rollbacks, by repository.
 const ROLLBACKS: Setting<'static, BTreeMap<String, SkipProgress>> =
@@ -25,7 +29,7 @@ const ROLLBACKS: Setting<'static, BTreeMap<String, SkipProgress>> =
 /// Maximum number of candidates in one history, so that several histories fit into a setting.
 const CANDIDATES_MAX: usize = 1000;
 
-/// History that awaits its merge. A takeover can leave one of each kind.
+/// History that awaits its merge. A takeover can leave one in the backup, and one on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fork {
     /// It is in the backup, and `mailrook recover` merges it.
@@ -37,6 +41,8 @@ pub enum Fork {
         /// Number of the takeover.
         takeover: u64,
     },
+    /// It is in the tables of a member that has lost to reverted nodes, and which merges it at once.
+    Superseded(NodeId),
 }
 
 /// Place of a history in the backup.
@@ -104,11 +110,29 @@ impl Fork {
         let mut forks = Vec::from_iter(stored.map(Fork::Backup));
         if let Some(StoredPrimary { node, takeover, history }) = ON_NODE.get(directory).await? {
             forks.extend(history.map(Fork::Backup));
+            forks.push(Fork::Node { node, takeover });
+        }
+        forks.extend(SUPERSEDED.get(directory).await?.into_iter().flatten().map(Fork::Superseded));
+        if forks.iter().any(|fork| fork.node().is_some()) {
             let nodes = Box::pin(directory.list(meta_list::nodes()).all()).await?;
-            let is_member = nodes.iter().any(|of| of.id == node && of.is_member());
-            forks.extend(is_member.then_some(Fork::Node { node, takeover }));
+            let is_member = |node| nodes.iter().any(|of| of.id == node && of.is_member());
+            forks.retain(|fork| fork.node().is_none_or(is_member));
         }
         Ok(forks)
+    }
+
+    fn node(&self) -> Option<NodeId> {
+        match self {
+            Fork::Backup(_) => None,
+            Fork::Node { node, .. } | Fork::Superseded(node) => Some(*node),
+        }
+    }
+
+    /// Lists the members whose tables await their merge.
+    pub async fn unmerged_nodes(
+        directory: &dyn AccountDirectory,
+    ) -> Result<Vec<NodeId>, StoreError> {
+        Ok(Fork::list(directory).await?.iter().filter_map(Fork::node).collect())
     }
 
     /// Lists the histories in the backup.
@@ -151,6 +175,7 @@ impl Fork {
                     .await
                     .map(drop)
             }
+            Fork::Superseded(node) => set_superseded(directory, node, true).await,
         }
     }
 
@@ -174,10 +199,24 @@ impl Fork {
         node: NodeId,
     ) -> Result<(), StoreError> {
         migrate(directory).await?;
+        set_superseded(directory, node, false).await?;
         let remove =
             |known: Option<StoredPrimary>| Ok::<_, StoreError>(known.filter(|of| of.node != node));
         ON_NODE.update(directory, remove).await.map(drop)
     }
+}
+
+async fn set_superseded(
+    directory: &dyn AccountDirectory,
+    node: NodeId,
+    is_superseded: bool,
+) -> Result<(), StoreError> {
+    let change = |all: Option<BTreeSet<NodeId>>| {
+        let others = all.into_iter().flatten().filter(|known| *known != node);
+        let all = BTreeSet::from_iter(others.chain(is_superseded.then_some(node)));
+        Ok::<_, StoreError>((!all.is_empty()).then_some(all))
+    };
+    SUPERSEDED.update(directory, change).await.map(drop)
 }
 
 async fn add_history(
@@ -240,6 +279,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn superseded_node_restricts_the_site_whichever_merge_ends_first() {
+        for nodes in [[1, 2], [2, 1]] {
+            let store = with_member().await;
+            for node in nodes {
+                Fork::Superseded(NodeId(node)).record(&store).await.unwrap();
+            }
+            for (merged, is_free) in [(2, false), (1, true)] {
+                Fork::forget_node(&store, NodeId(merged)).await.unwrap();
+                let may = Permissions::read(&store).await.unwrap();
+                assert_eq!([may.delete, may.reject], [is_free; 2]);
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn takeover_of_0_5_0_is_two_forks_that_end_separately() {
         let history = AbandonedHistory { end_ms: 1, forks: [(ShardId::META, Vec::new())].into() };
         let stored = StoredPrimary { node: NodeId(1), takeover: 3, history: Some(history.clone()) };
@@ -250,7 +304,7 @@ mod tests {
             assert_eq!(Fork::list(&store).await.unwrap(), forks);
             match left {
                 Fork::Backup(_) => Fork::forget_node(&store, NodeId(1)).await.unwrap(),
-                Fork::Node { .. } => Fork::forget_backup(&store, Some(1)).await.unwrap(),
+                _ => Fork::forget_backup(&store, Some(1)).await.unwrap(),
             }
             assert_eq!(Fork::list(&store).await.unwrap(), std::slice::from_ref(left));
         }

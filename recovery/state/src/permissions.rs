@@ -34,7 +34,7 @@ impl Permissions {
         let forks = Fork::list(directory).await?;
         let has_directory = |fork: &Fork| match fork {
             Fork::Backup(history) => history.forks.contains_key(&ShardId::META),
-            Fork::Node { .. } => true,
+            Fork::Node { .. } | Fork::Superseded(_) => true,
         };
         Ok(Permissions {
             delete: forks.is_empty(),

@@ -260,11 +260,10 @@ impl RunningController {
         };
         let mut input = cluster.to_planner_view(absent);
         self.repair_timers.mark_overdue(&mut input);
-        // A former primary takes no replica until its history is merged.
-        if let Some((former, _)) = Fork::on_node(&*context.settings).await?
-            && let Some(unmerged) = input.nodes.iter_mut().find(|node| node.id == former)
-        {
-            unmerged.unreachable_for_ms.get_or_insert(0);
+        // A node takes no replica until its history is merged.
+        let unmerged = Fork::unmerged_nodes(&*context.settings).await?;
+        for node in input.nodes.iter_mut().filter(|node| unmerged.contains(&node.id)) {
+            node.unreachable_for_ms.get_or_insert(0);
         }
         let mut input = self.leader_preference.apply(input);
         // Never from an earlier pass, which may predate a failover.

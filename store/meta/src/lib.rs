@@ -76,8 +76,9 @@ pub use reply::{MetaRefusal, MetaReply};
 pub use resolve::{SETTING_ABUSE, SETTING_POSTMASTER, SETTING_POSTMASTER_CURSOR, with_subaddress};
 pub use restored_cluster::{
     MachineRecords, SETTING_ABANDONED_HISTORIES, SETTING_CLUSTER_SECRETS, SETTING_FORMER_PRIMARY,
-    SETTING_FORMER_REPLICAS, SETTING_RESTORED_IN_PARTS, SETTING_SITE_STATE, SITE_STATE_RESTORED,
-    adopt_machines, forget_machines, machine_records,
+    SETTING_FORMER_REPLICAS, SETTING_RESTORED_IN_PARTS, SETTING_SITE_STATE,
+    SETTING_SUPERSEDED_NODES, SITE_STATE_RESTORED, adopt_machines, forget_machines,
+    machine_records,
 };
 pub use revocations::{REVOCATIONS_KEPT, Revocations};
 pub use second_factor::{SecondFactor, TotpKey};

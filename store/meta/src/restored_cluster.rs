@@ -24,6 +24,9 @@ pub const SETTING_ABANDONED_HISTORIES: &str = "abandoned-histories";
 /// Setting with the node of a pair that was taken over from, until its history is merged.
 pub const SETTING_FORMER_PRIMARY: &str = "former-primary";
 
+/// Setting with the nodes that have lost to reverted ones, until their histories are merged.
+pub const SETTING_SUPERSEDED_NODES: &str = "superseded-nodes";
+
 /// Setting with the cluster secrets that were seen. It refers to the node records and the CA.
 pub const SETTING_CLUSTER_SECRETS: &str = "cluster-secrets";
 
@@ -104,6 +107,7 @@ fn mark_restored(view: &mut StateView<'_>, placed: &[ShardPlacement]) -> Result<
     put(view, key::setting(SETTING_SITE_STATE), &SITE_STATE_RESTORED.to_vec());
     delete(view, key::setting(SETTING_ABANDONED_HISTORIES));
     delete(view, key::setting(SETTING_FORMER_PRIMARY));
+    delete(view, key::setting(SETTING_SUPERSEDED_NODES));
     Ok(())
 }
 

@@ -76,7 +76,17 @@ impl RunningServer {
             async {
                 let client = &store.as_ref()?.looking;
                 let hostname = self.config.read().hostname.clone();
-                let (restores, renames, holds, expiring, quarantine, apply, postmaster, held) = futures::join!(
+                let (
+                    restores,
+                    renames,
+                    holds,
+                    expiring,
+                    quarantine,
+                    apply,
+                    postmaster,
+                    held,
+                    unreconciled,
+                ) = futures::join!(
                     unfinished_restores(client),
                     unfinished_renames(client),
                     sending_problems(client),
@@ -85,6 +95,7 @@ impl RunningServer {
                     unfinished_apply(client),
                     postmaster_problem(client, client, hostname.clone()),
                     mailrook_quota_sweep::held_mail_problem(client, hostname),
+                    super::recovery::unreconciled(client),
                 );
                 Some(
                     [
@@ -96,6 +107,7 @@ impl RunningServer {
                         Vec::from_iter(apply),
                         Vec::from_iter(postmaster),
                         Vec::from_iter(held),
+                        Vec::from_iter(unreconciled),
                     ]
                     .concat(),
                 )

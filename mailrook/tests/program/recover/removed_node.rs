@@ -8,7 +8,7 @@ const NEW: &str = "new@example.test";
 
 #[test]
 fn lost_node_is_merged_once_and_revives_nothing() {
-    let mut site = Site::new(Machines::new(4), false);
+    let mut site = Site::new(Machines::new(5), false);
     site.form(0..3);
     site.populate();
     // Kept mail would show what the site has had.
@@ -52,6 +52,10 @@ fn lost_node_is_merged_once_and_revives_nothing() {
     assert!(code == 2 && preview.contains("Would restore 3 messages"), "{preview}");
     assert!(!site.run("account list --json").contains(NEW));
 
+    // Only the first node has noted the positions of the fork.
+    site.machines.join(4, 0);
+    site.at = 4;
+    site.node().until_ready();
     for result in ["Restored 3 messages", "Restored 0 messages"] {
         let said = site.run(&format!("{line} --yes"));
         assert!(said.contains(result), "{said}");
@@ -65,6 +69,7 @@ fn lost_node_is_merged_once_and_revives_nothing() {
         assert!(site.run("admin token list").contains("later"));
     }
 
+    site.at = 0;
     site.machines.nodes[1].serve();
     site.node().until_status("n2 was declared lost, but is running");
     expect_refusal(&site, "n2", "is in use");
