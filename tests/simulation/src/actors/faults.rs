@@ -100,9 +100,7 @@ fn outage(turn: &mut Turn) -> io::Result<String> {
         }
     };
     set_delay(delay);
-    if !returning.is_empty() {
-        turn.world.ledger().note_start();
-    }
+    returning.iter().for_each(|node| turn.world.ledger().note_start(node.index));
     returning.iter().for_each(|node| site.start(*node));
     sleep(overlap);
     set_delay(Duration::ZERO);

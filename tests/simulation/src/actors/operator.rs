@@ -146,7 +146,12 @@ impl Operator<'_> {
             }
             Err(error) => Some((node, format!("{error}\n{}", site.last_words(node)))),
         };
-        site.running().into_iter().filter_map(complaint).collect()
+        let asked = site.running();
+        let complaints = Vec::from_iter(asked.iter().copied().filter_map(complaint));
+        if complaints.is_empty() && asked.len() >= self.turn.world.plan.nodes {
+            self.turn.world.ledger().note_health();
+        }
+        complaints
     }
 
     /// Runs the first command that applies and works. Returns false if there is none.
@@ -275,9 +280,8 @@ impl Operator<'_> {
             self.turn.note(Circumstance::Recovery);
             world.ledger().history.fork_before(now());
         }
-        if command.contains("--lost") {
-            world.ledger().begin_takeover(node.index, world.plan.has_backup);
-        }
+        let is_first_takeover = command.contains("--lost")
+            && world.ledger().begin_takeover(node.index, world.plan.has_backup);
         let note_staleness = |output: &program::Output| {
             if output.stdout.contains("has not caught up") {
                 world.ledger().stale_standby = Some(node.index);
@@ -303,6 +307,9 @@ impl Operator<'_> {
         note_staleness(&output);
         let has_second_worked =
             second.is_some_and(|it| it.join().expect("a panic ends the real process"));
+        if is_first_takeover && !is_interrupted && output.stderr.contains("Nothing was changed") {
+            world.ledger().withdraw_takeover(node.index);
+        }
         world.tell(&format!("operator at {}: {command}: {:?}", node.name(), output.exit));
         if output.is_success() || has_second_worked {
             let replaced =

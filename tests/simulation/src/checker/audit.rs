@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{
     Account, AccountId, Exception, Fact, Filing, History, Ledger, Listing, Moment, Place, Receipt,
-    Rule,
+    Rule, removed_node,
 };
 use crate::{
     actors::{
@@ -37,8 +37,9 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
     let (world, site) = (turn.world, &turn.world.site);
     site.repair();
     world.is_mx_deferring.store(false, Ordering::Relaxed);
-    if site.running().len() < site.existing().len() {
-        world.ledger().note_start();
+    let running = site.running();
+    for node in site.existing().into_iter().filter(|node| !running.contains(node)) {
+        world.ledger().note_start(node.index);
     }
     site.existing().into_iter().for_each(|node| site.start(node));
     heal(turn)?;
@@ -57,6 +58,12 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
         let _ = healed_turn(turn, nodes[0], 0).command("queue release --reason restore --yes");
         sleep(Duration::from_secs(5));
     }
+    check_site(turn)?;
+    Ok(String::new())
+}
+
+fn check_site(turn: &mut Turn) -> io::Result<()> {
+    let (world, nodes) = (turn.world, turn.world.site.running());
     let receipt =
         world.ledger().history.audit_receipt(BTreeSet::from_iter(nodes.iter().map(|it| it.index)));
     check_replicas(&mut world.ledger())?;
@@ -70,13 +77,18 @@ pub fn settle(turn: &mut Turn) -> io::Result<String> {
         }
     }
     world.ledger().end_audit();
-    Ok(String::new())
+    Ok(())
 }
 
 /// Settles, and then also checks the deleted and the outgoing mail.
 pub fn finish(turn: &mut Turn) -> io::Result<()> {
     let world = turn.world;
     settle(turn)?;
+    let fail =
+        |error: &io::Error| world.ledger().violate(Rule::HealthySiteServes, error.to_string());
+    if removed_node::merge(turn).inspect_err(fail)? {
+        check_site(turn)?;
+    }
     let accounts = world.ledger().existing_accounts();
     for account in accounts {
         let turn = &mut healed_turn(turn, world.site.running()[0], account);

@@ -91,6 +91,14 @@ impl<T: Copy + PartialEq> Fact<T> {
             && (has_always_been || latest.any(is_due))
     }
 
+    /// Returns the last value that was acknowledged by `time`, and those that were requested after it.
+    pub fn changes_since(&self, time: Duration) -> (T, Vec<T>) {
+        let is_due = |change: &Change<T>| change.receipt.as_ref().is_some_and(|it| it.at <= time);
+        let count = self.changes.iter().rposition(is_due).map_or(0, |last| last + 1);
+        let value = self.changes[..count].last().map_or(self.first, |change| change.value);
+        (value, self.requested().skip(count).collect())
+    }
+
     /// Lists all values that have been requested.
     pub fn requested(&self) -> impl Iterator<Item = T> {
         self.changes.iter().map(|change| change.value)
@@ -172,8 +180,17 @@ impl History {
     /// Notes that the site may go on from an earlier state, of which only the last audit before
     /// `time` is sure to be a part.
     pub fn fork_before(&mut self, time: Duration) {
-        let audit = self.audits.iter().copied().filter(|audit| *audit <= time).max();
-        self.fork = self.fork.into_iter().chain([audit.unwrap_or_default()]).min();
+        self.fork = self.fork.into_iter().chain([self.audit_before(time)]).min();
+    }
+
+    /// Time of the last audit before the node's last loss of data.
+    pub fn audit_before_loss(&self, node: usize) -> Duration {
+        let loss = self.losses.iter().rfind(|loss| loss.node == node);
+        self.audit_before(loss.map_or(Duration::ZERO, |loss| loss.at))
+    }
+
+    fn audit_before(&self, time: Duration) -> Duration {
+        self.audits.iter().copied().filter(|audit| *audit <= time).max().unwrap_or_default()
     }
 
     /// Notes the end of an audit.

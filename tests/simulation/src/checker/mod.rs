@@ -3,6 +3,7 @@
 pub mod audit;
 mod history;
 mod observations;
+mod removed_node;
 mod rules;
 
 use std::{

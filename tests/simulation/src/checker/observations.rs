@@ -181,25 +181,36 @@ impl Ledger {
         self.exceptions.insert(Exception::NamesForgotten);
     }
 
-    /// Notes that `node` is about to declare others lost, and applies the exceptions that follow.
-    pub fn begin_takeover(&mut self, node: usize, has_backup: bool) {
-        self.chosen.insert(node);
+    /// Notes that `node` is about to declare others lost, and applies the exceptions that follow. Returns
+    /// true for its first takeover since all was well.
+    pub fn begin_takeover(&mut self, node: usize, has_backup: bool) -> bool {
         if self.reverted.contains(&node) && !has_backup {
             self.forget_names(Duration::ZERO);
         } else if self.stale_standby.is_some_and(|standby| standby != node) {
             self.exceptions.insert(Exception::UidsUnordered);
             self.may_hide_mail = true;
         }
+        self.chosen.insert(node)
     }
 
-    /// True if both nodes of a pair have taken over since the last audit.
+    /// Notes that a takeover was refused, on a node that had not taken over before.
+    pub fn withdraw_takeover(&mut self, node: usize) {
+        self.chosen.remove(&node);
+    }
+
+    /// Notes that all nodes run, and say that all is well. A later takeover is then no split.
+    pub fn note_health(&mut self) {
+        self.chosen.clear();
+    }
+
+    /// True if both nodes of a pair have taken over since all was well.
     pub fn is_split(&self) -> bool {
         self.chosen.len() > 1 && self.circumstances.contains(&Circumstance::Pair)
     }
 
-    /// Notes that machines are switched on.
-    pub fn note_start(&mut self) {
-        if self.is_split() {
+    /// Notes that a machine is switched on.
+    pub fn note_start(&mut self, node: usize) {
+        if self.is_split() && self.chosen.contains(&node) {
             self.exceptions.insert(Exception::UidsUnordered);
             self.may_hide_mail = true;
         }
