@@ -87,8 +87,8 @@ pub(super) fn problems(agent: &RecoveryAgent) -> Vec<Finding> {
             ),
             RecoveryProblem::Diverged(name) => (
                 format!("{name} was recovered separately, so two sites serve the same accounts."),
-                "Switch one of them off now. Its backup, or `mailrook export`, has the mail that it \
-                 has accepted since.",
+                "Switch one of them off now. Add the mail that it has accepted since with `mailrook \
+                 recover --merge DIR`, and have its clients download their folders again.",
             ),
             RecoveryProblem::Split(name) => (
                 format!("This node and {name} have both gone on alone, and refuse each other."),

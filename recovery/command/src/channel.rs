@@ -108,7 +108,7 @@ impl RecoveryChannel for AdminSocket {
         let convert = move |error| match error {
             AdminClientError::Refused(refusal) => RecoveryError::Failed(refusal),
             AdminClientError::Unreachable { .. } if !is_relayed => RecoveryError::Silent(format!(
-                "{error}. Start the server on every machine that still works"
+                "{error} (start the server on every machine that still works)"
             )),
             _ => RecoveryError::Interrupted(error.to_string()),
         };

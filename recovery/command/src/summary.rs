@@ -235,6 +235,10 @@ impl<'a> Summary<'a> {
         text.extend(self.new_backups.iter().map(|to| format!("Backups now go to {to}.\n")));
         let has_removed =
             !dry_run && self.plan.as_ref().is_some_and(|of| of.removed().next().is_some());
+        if has_removed && self.command.identity.is_none() {
+            text += "If a lost machine's disk is intact, add its newer mail and accounts now, with \
+                     `mailrook recover --merge DIR`.\n";
+        }
         if has_removed && self.command.config.cluster.secret_file.is_some() {
             text += "The cluster secret stays valid, so that new machines can join. If a lost one may \
                      be in other hands, run `mailrook cluster rotate-ca`.\n";

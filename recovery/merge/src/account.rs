@@ -2,7 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use mailrook_admin_api::{AdminRequest, RestoredSubject, counted, restore_origin};
+use mailrook_admin_api::{
+    AdminRequest, RestoreStep, RestoredSubject, counted, restore_calls, restore_origin,
+};
 use mailrook_directory::restored::origin_setting;
 use mailrook_restore::{
     account::AccountRestore,
@@ -165,6 +167,10 @@ impl<'a> AccountMerge<'a> {
                     Placement::default(),
                     report,
                 );
+            } else if self.was_recreated(record)? {
+                let what = format!("{}, which was removed after an earlier merge", record.address);
+                report.not_copied.insert(what);
+                return Ok(());
             } else if is_new {
                 return self.recreate((record, at_end), None, is_taken, report);
             }
@@ -183,6 +189,12 @@ impl<'a> AccountMerge<'a> {
                 false => Ok(()),
             }
         })
+    }
+
+    /// True if the merge of a removed node has completed this account before.
+    fn was_recreated(&self, record: &AccountRecord) -> Result<bool, RestoreError> {
+        let find = restore_calls::find_restored(record.address.clone(), completion_mark(record));
+        Ok(self.history.removed_node.is_some() && self.restore.server.send(find)?.is_some())
     }
 
     /// Finds the site's account from which the history has recreated this one, in a merge of its own.
@@ -358,6 +370,13 @@ impl<'a> AccountMerge<'a> {
         };
         // A staged account would defer the address's mail for good.
         fill().inspect_err(|_| drop((!restore.dry_run).then(|| target.remove())))?;
+        if self.history.removed_node.is_some() && !restore.dry_run {
+            // The account inherits its storage key from the last origin.
+            for origin in [completion_mark(record), restore_origin(record.id, record.created)] {
+                LiveAccount::new(address.clone(), restore.server)
+                    .step(RestoreStep::MarkRestored { origin })?;
+            }
+        }
         report.revoked.extend(is_bound.then(|| format!("logins of {address}, {REBIND_ADVICE}")));
         report.recreated.insert(address.to_string());
         if is_taken {
@@ -444,6 +463,12 @@ fn drop_merged(
         }
     }
     Ok(())
+}
+
+/// Origin that an account gets once it is published. Its own is recorded before that, and may be left
+/// by an attempt that has failed.
+fn completion_mark(record: &AccountRecord) -> String {
+    format!("{}-merged", restore_origin(record.id, record.created))
 }
 
 fn has_sso_binding(

@@ -24,8 +24,8 @@ use crate::{
     tables::Tables,
 };
 
-const LIMITS: &str = "No access is revoked. Flags, moves, deletions, shares, forwarding, aliases and \
-     settings are not copied. Mail from just before the node was lost may return, even if it was deleted.";
+const LIMITS: &str = "Revocations are only listed: repeat them by hand. Flags, moves, deletions, renames, shares, forwarding, \
+     aliases and settings are not copied. Mail from just before the node was lost may return, even if it was deleted.";
 
 const UNKNOWN_FORK: &str = "It is unknown when the site lost that node, so mail, accounts and legal holds \
      that were removed since MAY RETURN. If the node on which `mailrook recover --lost` was run is down, start it first.";
@@ -69,7 +69,8 @@ impl RemovedNodeMerge<'_> {
             end.0.insert(*shard, ReturnedState { view, position: *position });
         }
         let Some(directory) = end.0.get(&ShardId::META) else {
-            let why = "that node has no readable account directory, so its mail has no owners";
+            let why = "that node has no readable account directory, so its mail has no owners: try \
+                       another lost node, or `mailrook recover --key`";
             return Err(RestoreError::Refused(why.to_owned()));
         };
         let (mut forks, mut times) = (BTreeMap::new(), BTreeMap::new());

@@ -84,7 +84,7 @@ impl MergeReport {
             lines.push(format!(
                 "{} {} to the queue, on hold, because they may have been sent already: see \
                  `mailrook queue list`.",
-                tense("Returned", "Would return"),
+                tense("Returned", "Would return up to"),
                 messages(self.queued)
             ));
         }

@@ -554,8 +554,8 @@ impl MemberList {
         let words = format!(
             "{} {} and cannot rejoin: its data may be missing writes \
              acknowledged since its removal. Its data directory is left unchanged; with an empty \
-             data directory, it can join as a new node. To save mail that only it has, cut it off \
-             from the network, and run `mailrook recover` and `mailrook export` on it",
+             data directory, it can join as a new node. To save mail that only it has, stop it, and give \
+             a copy of its data directory to `mailrook recover --merge DIR` on a member",
             known.map_or_else(|| node.to_string(), |known| known.name.clone()),
             link_errors::NODE_REMOVED
         );

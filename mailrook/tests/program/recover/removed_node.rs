@@ -69,6 +69,11 @@ fn lost_node_is_merged_once_and_revives_nothing() {
         assert!(site.run("admin token list").contains("later"));
     }
 
+    site.run(&format!("account remove {NEW} --yes"));
+    let said = site.run(&format!("{line} --yes"));
+    assert!(said.contains("removed after an earlier merge"), "{said}");
+    assert!(!site.run("account list --json").contains(NEW));
+
     site.at = 0;
     site.machines.nodes[1].serve();
     site.node().until_status("n2 was declared lost, but is running");
