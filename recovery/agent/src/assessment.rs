@@ -59,11 +59,13 @@ impl Survey<'_> {
         };
         let intact = || self.replicas(shard).filter(|(_, replica)| is_usable(replica));
         let best = intact().max_by_key(|(_, replica)| position(replica))?;
-        // Reverted machines may have served since, with terms and indexes that others have too.
-        let is_later = |of: &ReplicaReport| {
-            of.log_time_ms > best.1.log_time_ms && of.recovery_count() == best.1.recovery_count()
-        };
-        let later = Vec::from_iter(intact().filter(|(_, replica)| is_later(replica)));
+        // Reverted machines may have served since, with terms and indexes that others have too, and
+        // without a recovery that the revert has undone.
+        let reverted = if self.pair().is_none() { self.old_copies() } else { BTreeSet::new() };
+        let later = Vec::from_iter(intact().filter(|(node, of)| {
+            of.log_time_ms > best.1.log_time_ms
+                && (of.recovery_count() == best.1.recovery_count() || reverted.contains(node))
+        }));
         // After a restart, a committed entry may not be applied yet.
         let has_served = later.iter().any(|(_, replica)| {
             replica.applied.time_ms > best.1.log_time_ms || 2 * later.len() > replica.voters.len()

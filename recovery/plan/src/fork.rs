@@ -39,24 +39,29 @@ pub fn first_id_since(
 /// Returns the test of whether a live copy can stand for a message of `source`. Its second argument is
 /// true for a copy in the trash or the kept mail.
 pub(crate) fn stand_ins(source: &[Folder], rules: Rules) -> impl Fn(&Message, bool) -> bool {
-    let (mut filed, mut new) = (HashSet::new(), HashSet::new());
+    let (mut filed, mut new) = (HashSet::new(), HashMap::new());
     if let Rules::Merge { first_new, .. } = rules {
         for of in source.iter().flat_map(|folder| &folder.messages) {
-            match of.id < first_new {
-                true => filed.insert(of.id),
-                false => new.insert((of.body, of.date.0)),
-            };
+            if of.id < first_new {
+                filed.insert(of.id);
+            } else {
+                let highest = new.entry((of.body, of.date.0)).or_insert(of.id);
+                *highest = of.id.max(*highest);
+            }
         }
     }
     move |copy, is_deleted| match rules {
         Rules::Restore => true,
         Rules::Undelete => !copy.is_marked_deleted,
         // A message from before the fork stands only for itself, if the other history has deleted and
-        // undeleted it. That gives it a new ID, and keeps its date.
-        Rules::Merge { first_new, shares_ids: true } if copy.id < first_new => {
-            !(is_deleted || copy.is_marked_deleted || filed.contains(&copy.id))
-                && new.contains(&(copy.body, copy.date.0))
-        }
+        // undeleted it. That gives it a higher ID, and keeps its date. If the fork is unknown, nothing
+        // else may show that it is old.
+        Rules::Merge { first_new, shares_ids: true } => match new.get(&(copy.body, copy.date.0)) {
+            Some(id) if copy.id < *id => {
+                !(is_deleted || copy.is_marked_deleted || filed.contains(&copy.id))
+            }
+            _ => copy.id >= first_new,
+        },
         Rules::Merge { .. } => true,
     }
 }

@@ -93,6 +93,9 @@ fn merge_repeats_an_undeletion_unless_the_message_is_still_filed() {
     ] {
         assert_eq!(judge(MERGE, &[("INBOX", "10:a")], &[live]), [[expected]], "{live:?}");
     }
+    let without_fork = Rules::Merge { first_new: MessageId(0), shares_ids: true };
+    assert_eq!(judge(without_fork, &[("INBOX", "10:a")], &[("kept", "1:a")]), [[Missing]]);
+    assert_eq!(judge(without_fork, &[("INBOX", "10:a")], &[("kept", "1:a:5")]), [[Deleted]]);
     assert_eq!(judge(MERGE, &[("INBOX", "1:a 10:a")], &[("INBOX", "1:a")]), [[Shared, Missing]]);
 }
 

@@ -153,14 +153,20 @@ impl RunningServer {
                 .with_advice("See docs/guides/cluster/forming.md.")
                 .in_subsystem(Subsystem::Replica)
         }));
-        if let Some(node) = self.local_node().map(|store| store.node) {
+        if let Some(store) = self.local_node() {
+            let node = store.node;
             let health = node.health();
             problems.extend(latency_problem(&name, &health));
             problems.extend(self.health_metrics.overload.problems(&node.load(), &health));
             // The scrub reports the damage of replicas that still serve.
             let log_only = node.repairs().into_iter().filter(|repair| repair.is_log_only);
             problems.extend(log_only.map(|repair| repair_problem(&name, &repair)));
-            problems.extend(node.pair_state().and_then(|pair| standby_problem(&name, &pair)));
+            if let Some(mut pair) = node.pair_state() {
+                // The groups keep a removed standby for a moment.
+                let members = store.peers.map(|peers| peers.members()).unwrap_or_default();
+                pair.partner.take_if(|partner| members.iter().all(|(id, _)| id != partner));
+                problems.extend(standby_problem(&name, &pair));
+            }
             problems.extend(stalled_maintenance(&name, node.maintenance_stalled_for()));
         }
         if let Some(pool) = self.pool_usage() {

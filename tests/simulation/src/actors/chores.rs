@@ -54,6 +54,7 @@ pub fn run(turn: &mut Turn) -> io::Result<String> {
         let body = with_reply(serde_json::from_str(&body.replace("{n}", &number))?, &reply);
         match operation.as_str() {
             "mailbox-move" | "rebalance" => turn.note(Circumstance::AccountMove),
+            "cluster-rotate-ca" => turn.note(Circumstance::CaRotation),
             "mailbox-share" => turn.world.ledger().accounts[turn.account].was_shared = true,
             _ => {}
         }

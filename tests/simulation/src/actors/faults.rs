@@ -312,6 +312,7 @@ fn hasty_recovery(turn: &mut Turn) -> io::Result<String> {
     let timeout = Duration::from_millis(turn.chance.range(0, 8_000));
     let command = format!("recover --yes --lost {}", names(&lost).replace(' ', ""));
     let exit = run_for(&turn.node, &command, timeout).exit;
+    turn.note(Circumstance::LostNodesRun);
     lost.iter().for_each(|node| site.start(*node));
     Ok(format!("{}, {exit:?} within {timeout:?}", names(&lost)))
 }

@@ -106,6 +106,8 @@ pub enum Circumstance {
     Recovery,
     /// The operator has run it with `--lost`, `--keep` or `--key` twice, without healing in between.
     RepeatedRecovery,
+    /// Nodes that it has declared lost have been switched on again.
+    LostNodesRun,
     Revert,
     /// Two nodes have been reverted, or one twice, without healing in between.
     RepeatedRevert,
@@ -115,6 +117,7 @@ pub enum Circumstance {
     FailingDisk,
     FailingBucket,
     ClockJump,
+    CaRotation,
     AccountMove,
     LegalHold,
     NewAccount,
